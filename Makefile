@@ -98,7 +98,7 @@ test-hosts: ## run the manual's commands under systemd, Docker and Kubernetes (O
 	tests/hosts/run.sh "$(target)/quick/ankusa" $(ONLY)
 
 # The selection and the features are those of `make test-contracts`, so that both share one build.
-docs: ## regenerate the reference pages of commands, keys, metrics, routes and alerts
+docs: ## regenerate the OpenAPI documents, the console's types and the reference pages
 	@scripts/setup.sh --brokers
 	@$(with_dev_rocksdb) ANKUSA_UPDATE_GOLDEN=1 \
 		cargo test --workspace --exclude ankusa-drills --features ankusa-node/brokers,ankusa-drills-brokers/clients --test reference

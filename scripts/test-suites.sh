@@ -104,14 +104,14 @@ steps_of_all() {
 
 # `make test-clients`: third-party clients and implementations, the console and the example workers.
 select_clients() {
-  packages=--clients tools='python node worker providers aws-sdk github'
+  packages=--clients tools='python node worker providers generators aws-sdk github'
   # Cargo enables the features of dev-dependencies only if a test is selected, and `tidy` is the cheapest.
   build="build $with_brokers --bin ankusa --test tidy"
 }
 steps_of_clients() {
   local script
   # The longest come first, so that none runs alone at the end.
-  for script in tests/{manual/balancers,console/run,clients/run,manual/{workers,develop},github/run,oracles/run,clients/{differential,handlers,sqs,auth}}.sh; do
+  for script in tests/{manual/balancers,console/run,clients/run,manual/{workers,develop,api_clients},github/run,oracles/run,clients/{differential,handlers,sqs,auth}}.sh; do
     printf '%s: %s "$ankusa"\n' "$script" "$script"
   done
 }

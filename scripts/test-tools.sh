@@ -9,6 +9,7 @@
 #   node       the packages of package-lock.json
 #   worker     those of the example worker in JavaScript
 #   providers  the providers' webhook libraries
+#   generators the generators of API clients, which need other versions of some packages
 #   kafka      the Apache Kafka broker
 #   aws-sdk    the SQS client of the AWS SDK for Java
 #   github     GitHub's OpenAPI description
@@ -43,6 +44,12 @@ install_python() {
 install_node() {
   cp "$1"/package{,-lock}.json "$root"
   npm ci --prefix "$root" --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel error
+}
+
+install_generators() {
+  install_node generators
+  python3 -m venv "$root/python"
+  "$root/python/bin/pip" --quiet --disable-pip-version-check --retries 5 install --no-compile -r generators/requirements.txt
 }
 
 install_jars() {
@@ -82,18 +89,19 @@ provide() (
 )
 
 mkdir -p "$cache"
-[ $# -gt 0 ] || set -- python node worker providers kafka aws-sdk github
+[ $# -gt 0 ] || set -- python node worker providers generators kafka aws-sdk github
 for part in "$@"; do
   case $part in
     python) cat ../../.python-version requirements.txt "$worker" | provide python install_python ;;
     node) provide node install_node . <package-lock.json ;;
     worker) cat "$workers"/javascript/package{,-lock}.json | provide worker install_node "$workers/javascript" ;;
     providers) provide providers install_node providers <providers/package-lock.json ;;
+    generators) cat ../../.python-version generators/{package-lock.json,requirements.txt} | provide generators install_generators ;;
     kafka) provide kafka install_jars kafka-jars.txt <./kafka-jars.txt ;;
     aws-sdk) provide aws-sdk install_jars sqs-jars.txt <./sqs-jars.txt ;;
     github) provide github install_github <<<"$openapi" ;;
     caddy) provide caddy install_caddy <<<"$caddy" ;;
-    *) echo "test-tools: unknown part $part; valid parts are python, node, worker, providers, kafka, aws-sdk, github and caddy" >&2; exit 1 ;;
+    *) echo "test-tools: unknown part $part; valid parts are python, node, worker, providers, generators, kafka, aws-sdk, github and caddy" >&2; exit 1 ;;
   esac
 done
 echo "$cache"

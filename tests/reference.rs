@@ -1,7 +1,5 @@
-//! Generates six pages of the manual's reference, and fails if one of them is outdated. `make docs` writes them.
-//!
-//! The sources are files and the binary's help, which other tests tie to the code. This target therefore links none of the
-//! node's crates, and compiles in seconds.
+//! Generates the OpenAPI documents, the console's types and six pages of the manual's reference, and fails if one of them is
+//! outdated. `make docs` writes them.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -14,6 +12,10 @@ use serde_json::Value;
 mod alerts;
 #[path = "reference/commands.rs"]
 mod commands;
+#[path = "reference/console_types.rs"]
+mod console_types;
+#[path = "reference/documents.rs"]
+mod documents;
 #[path = "reference/keys.rs"]
 mod keys;
 #[path = "reference/metrics.rs"]
@@ -23,16 +25,20 @@ mod providers;
 #[path = "reference/routes.rs"]
 mod routes;
 
-/// Compares a page with `body` below its header. With `ANKUSA_UPDATE_GOLDEN`, writes the page first.
+/// Checks a page, which has `body` below its header.
 fn check(name: &str, title: &str, source: &str, body: &str) {
-    let name = format!("docs/reference/{name}.md");
     let page = format!(
         "# {title}\n\n`make docs` generates this page from {source}. Do not edit it.\n\n{body}"
     );
+    check_file(&format!("docs/reference/{name}.md"), &page);
+}
+
+/// Compares a file with `text`. With `ANKUSA_UPDATE_GOLDEN`, writes the file first.
+fn check_file(name: &str, text: &str) {
     if env::var_os("ANKUSA_UPDATE_GOLDEN").is_some() {
-        fs::write(path(&name), &page).unwrap();
+        fs::write(path(name), text).unwrap();
     }
-    let is_current = fs::read_to_string(path(&name)).is_ok_and(|written| written == page);
+    let is_current = fs::read_to_string(path(name)).is_ok_and(|written| written == text);
     assert!(is_current, "{name} is outdated; run `make docs`");
 }
 

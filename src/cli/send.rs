@@ -9,10 +9,11 @@ mod saved;
 mod signing;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ankusa_actors::api::ApiError;
 use ankusa_actors::model::forward::TEST_RESULT_HEADER;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::input::duration_ms;
@@ -22,25 +23,27 @@ use ankusa_actors::model::subpath::Subpath;
 use bytes::Bytes;
 use clap::Args;
 use http_body_util::Full;
-use hyper::header::HOST;
 use hyper::{Request, Response, StatusCode};
 use reqwest::Body;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpStream, UnixStream};
-use url::{Position, Url, form_urlencoded};
+use tokio::net::TcpStream;
+use url::{Position, Url};
 
 use self::connection::send_request;
 pub(super) use self::recorded::{is_blank, is_recorded};
 use super::arguments::invalid;
 use super::check_config::sample;
+use super::ctl::call::ApiCall;
+use super::ctl::client::NodeClient;
+use super::ctl::error::ClientError;
 use super::ctl::socket;
 use super::http::read_body;
 use super::{ConfigFile, print_error, print_result, try_to_completion};
 use crate::config::urls::{self, reachable};
 use crate::config::{Config, Environment, HttpConfig, Needs, ProviderTable, bounded};
 use crate::sinks::ClientTls;
-use crate::sources::test_request::{Sample, TestRequest};
+use crate::sources::test_request::{Sample, SignTestHook, TestHookQuery, TestRequest};
 
 /// The timeout of the entire exchange.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -226,9 +229,12 @@ impl HookSigner {
     }
 
     async fn sign(&self, args: &SendArgs) -> Result<TestRequest, String> {
+        let sample = args.sample()?;
         let config = match self {
             Self::Node(path) => {
-                return signed_by_node(socket::connect(path).await?, args).await;
+                return signed_by_node(path, args, &sample)
+                    .await
+                    .map_err(|error| why_not_signed(&error));
             }
             Self::File(config) => config,
         };
@@ -236,45 +242,42 @@ impl HookSigner {
         let id = args.source();
         if let Some(source) = config.sources.get(id) {
             let tenant = args.tenant.as_deref();
-            let request =
-                TestRequest::new(&config.http, id, source, tenant, &args.key(), &args.sample()?)?;
+            let request = TestRequest::new(&config.http, id, source, tenant, &args.key(), &sample)?;
             return Ok(request.with_public_host(config, source));
         }
 
         // It may be a runtime source, whose secret only the node has.
-        let connection = socket::connect(&config.control_socket()).await.map_err(|why| {
+        signed_by_node(&config.control_socket(), args, &sample).await.map_err(|error| {
+            let ClientError::NoSocket { .. } = error else { return why_not_signed(&error) };
             let known: Vec<&str> = config.sources.keys().map(String::as_str).collect();
             format!(
-                "the configuration file has no such source; it has: [{}]. A runtime source needs its node: {why}",
+                "the configuration file has no such source; it has: [{}]. A runtime source needs its node: {error}",
                 known.join(", ")
             )
-        })?;
-        signed_by_node(connection, args).await
+        })
     }
 }
 
-async fn signed_by_node(connection: UnixStream, args: &SendArgs) -> Result<TestRequest, String> {
-    let sample = args.sample()?;
-    let query = form_urlencoded::Serializer::new(String::new())
-        .append_pair("source", args.source())
-        .append_pair("key", &args.key())
-        .extend_pairs(args.tenant.iter().map(|tenant| ("tenant", tenant)))
-        .finish();
-    let request = Request::post(format!("/v1/test-hook?{query}")).header(HOST, "localhost");
-    let request = request.body(Full::<Bytes>::from(json!(sample).to_string()));
-    let request = request.map_err(|error| error.to_string())?;
+async fn signed_by_node(
+    socket: &Path,
+    args: &SendArgs,
+    sample: &Sample,
+) -> Result<TestRequest, ClientError> {
+    let source = args.source().to_owned();
+    let query =
+        TestHookQuery { source, key: args.key(), tenant: args.tenant.clone(), sample: None };
+    let call = ApiCall::<SignTestHook>::new().query(&query).body(sample).timeout(TIMEOUT);
+    Ok(call.fetch(&NodeClient::Socket(socket.to_owned())).await?.into_typed())
+}
 
-    let response = send_request(connection, request, TIMEOUT).await;
-    let response = response.map_err(|error| error.to_string())?;
-    let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
-    if status.is_success() {
-        return serde_json::from_slice(&body)
-            .map_err(|error| format!("the node's response is invalid: {error}"));
+fn why_not_signed(error: &ClientError) -> String {
+    match error.api() {
+        Some(
+            ApiError::CannotSign { message } | ApiError::SourceNotFound { message: Some(message) },
+        ) => message.clone(),
+        Some(_) => format!("the node did not sign it: {error}"),
+        None => error.to_string(),
     }
-
-    let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let message = fields.get("message").and_then(Value::as_str).map(str::to_owned);
-    Err(message.unwrap_or_else(|| format!("the node did not sign it: {status} {fields}")))
 }
 
 pub(super) fn run(args: &SendArgs) -> ExitCode {
@@ -447,7 +450,7 @@ fn a_workers_reply_is_a_success_whatever_its_body_is() {
     let id = HookId::v7(1, 1).to_string();
     let response = |status: &str, reply_to: Option<&str>| NodeResponse {
         status: StatusCode::OK,
-        body: json!({"id": id, "status": status}).to_string(),
+        body: serde_json::json!({"id": id, "status": status}).to_string(),
         reply_to: reply_to.map(str::to_owned),
         result: None,
     };

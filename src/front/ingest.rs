@@ -44,7 +44,7 @@ use super::http::parser_errors::HEADERS_TOO_LARGE;
 use super::inherited::IngestSocket;
 use crate::telemetry::metrics::ParseFailure;
 
-pub use openapi::{OPENAPI, ingest_endpoints};
+pub use openapi::OPENAPI;
 
 /// The response header that states the durability guarantee of a 201.
 const DURABILITY: HeaderName = HeaderName::from_static("ankusa-durability");

@@ -18,7 +18,8 @@ history: true
 storage: {type: local, local: {root: "@DATA@-bucket"}}
 backup: {enabled: true}
 source_store: {type: persistent, max_sources: 500}
-egress: {allow_http: true, allow_private: true}
+# Nothing listens at the proxy's port, so a generated source cannot reach another host.
+egress: {allow_http: true, allow: [127.0.0.1], proxy: "http://127.0.0.1:@CLOSED@", proxy_dns: true, no_proxy: 127.0.0.1}
 sources:
   demo:
     sinks: [{type: log}]
@@ -28,4 +29,15 @@ sources:
   held:
     verify: {type: github, secret: for-the-clients}
     on_verify_failure: quarantine
+    sinks: [{type: log}]
+  # schemas/fill.py sends a hook to each of these.
+  retrying:
+    sinks: [{url: "http://127.0.0.1:@CLOSED@/", allow_unsigned: true}]
+  dead:
+    sinks: [{url: "http://127.0.0.1:@CLOSED@/dead", allow_unsigned: true, retry: {max_attempts: 1}}]
+  delayed:
+    sinks: [{type: log, delay_ms: 1h}]
+  paused:
+    sinks: [{type: log}]
+  purged:
     sinks: [{type: log}]

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs third-party clients against a node: the published Python client, and schemathesis, which reads each OpenAPI
-# document, of this release and of earlier ones, and searches for undocumented responses. Needs python3 with venv and pip, curl,
+# document, of this release and of earlier ones, and searches for undocumented responses. Needs python3 with venv and pip, curl, jq,
 # and a built `ankusa`.
 #
 #   tests/clients/run.sh [PATH OF THE BINARY]
@@ -29,8 +29,9 @@ finish() {
 }
 trap finish EXIT
 
-read -r ingest admin routes claims alone alone_admin < <(../../scripts/free_ports.py 6 $$)
-sed "s|@INGEST@|$ingest|; s|@ADMIN@|$admin|; s|@ROUTES@|$routes|; s|@CLAIMS@|$claims|; s|@DATA@|$work/data|" node.yml >"$work/ankusa.yml"
+read -r ingest admin routes claims alone alone_admin closed < <(../../scripts/free_ports.py 7 $$)
+sed "s|@INGEST@|$ingest|; s|@ADMIN@|$admin|; s|@ROUTES@|$routes|; s|@CLAIMS@|$claims|; s|@DATA@|$work/data|; s|@CLOSED@|$closed|" \
+  node.yml >"$work/ankusa.yml"
 
 mkdir "$work/data-bucket"
 "$ankusa" start --config "$work/ankusa.yml" 2>>"$work/log" &
@@ -79,6 +80,18 @@ check_released() {
 
 released_document() { tar --extract --gzip --to-stdout --file "../fixtures/interfaces-$1.tar.gz" "openapi/$2.v1.json"; }
 responses() { "$venv/bin/python" schemas/responses.py "$1"; }
+
+# Generated ids name no hook, so the operations on one hook first get each real one. The others only read in this pass, because a purge
+# would leave the next operation nothing to show.
+ids=$("$venv/bin/python" schemas/fill.py "$ANKUSA_INGEST" "$ANKUSA_ADMIN")
+"$ankusa" ctl --config "$work/ankusa.yml" archive flush >/dev/null
+echo '== schemathesis: hooks in every state'
+curl --fail --silent --show-error "$ANKUSA_ADMIN/openapi.json" | responses close >"$work/admin.json"
+check admin --phases coverage --mode positive --include-method GET <"$work/admin.json"
+for id in $ids; do
+  jq --arg id "$id" '.paths |= with_entries(select(.key | startswith("/v1/hooks/{id}")) | .value[].parameters[0].schema = {const: $id})' \
+    "$work/admin.json" | check admin --phases coverage --mode positive
+done
 
 for port in "${ports[@]}"; do
   echo "== schemathesis: $port"

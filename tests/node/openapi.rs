@@ -1,54 +1,24 @@
-//! Checks the OpenAPI documents against the route tables and the responses of a running node.
+//! Checks the OpenAPI documents, and that a running node serves them and their operations.
 
 use std::collections::BTreeSet;
 
 use crate::common::node::TestNode;
 use crate::common::{Client, request};
-use ankusa_node::config::schema::{KEYS, Kind};
-use ankusa_node::front::api::router::control_endpoints;
-use ankusa_node::front::api::table::Endpoint;
-use ankusa_node::front::api::{route_guard, router};
+use ankusa_actors::api::SCOPES;
+use ankusa_node::front::api::documents::ApiDocument;
 use ankusa_node::front::ingest;
 use serde_json::{Value, json};
 
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
-const DOCUMENTS: [&str; 5] = [
-    ingest::OPENAPI,
-    router::OPENAPI,
-    route_guard::OPENAPI,
-    include_str!("../../openapi/claim_check.v1.json"),
-    include_str!("../../openapi/control.v1.json"),
-];
-
-/// Every method and status of a document, by path.
-fn documented(document: &Value) -> BTreeSet<(String, String, Vec<u16>)> {
-    let mut found = BTreeSet::new();
-    for (path, methods) in document["paths"].as_object().unwrap() {
-        for (method, operation) in methods.as_object().unwrap() {
-            let responses = operation["responses"].as_object().unwrap();
-            let statuses: BTreeSet<u16> = responses
-                .keys()
-                .flat_map(|status| match status.strip_suffix("XX") {
-                    Some(class) => {
-                        let class: u16 = class.parse().unwrap();
-                        class * 100..(class + 1) * 100
-                    }
-                    None => status.parse().unwrap()..status.parse::<u16>().unwrap() + 1,
-                })
-                .collect();
-            let statuses = statuses.into_iter().collect();
-            found.insert((path.clone(), method.to_uppercase(), statuses));
-        }
-    }
-    found
-}
-
-fn known(endpoints: Vec<Endpoint>) -> BTreeSet<(String, String, Vec<u16>)> {
-    let known = |endpoint: Endpoint| {
-        (endpoint.path.to_owned(), endpoint.method.to_owned(), endpoint.statuses)
-    };
-    endpoints.into_iter().map(known).collect()
+fn documents() -> [Value; 5] {
+    [
+        read(ingest::OPENAPI),
+        read(include_str!("../../openapi/claim_check.v1.json")),
+        ApiDocument::AdminPort.generate(),
+        ApiDocument::RoutesPort.generate(),
+        ApiDocument::ControlSocket.generate(),
+    ]
 }
 
 fn read(text: &str) -> Value {
@@ -70,30 +40,25 @@ fn references(value: &Value, found: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn a_document_has_every_route_method_and_status_that_its_router_has_and_no_other() {
-    for (name, text, endpoints) in [
-        ("ingest", ingest::OPENAPI, ingest::ingest_endpoints()),
-        ("admin", router::OPENAPI, router::admin_endpoints()),
-        ("routes", route_guard::OPENAPI, route_guard::routes_endpoints()),
-    ] {
-        let document = read(text);
-        assert_eq!(document["openapi"], "3.1.0", "{name}");
-        assert_eq!(document["info"]["version"], env!("CARGO_PKG_VERSION"), "{name}");
-        assert_eq!(documented(&document), known(endpoints), "{name}");
-    }
+fn the_known_scopes_are_those_that_the_operations_name() {
+    let text = ApiDocument::ControlSocket.generate().to_string();
+    let is_scope = |word: &&str| word.ends_with(":read") || word.ends_with(":write");
+    let named = BTreeSet::from_iter(text.split('`').filter(is_scope));
+    assert_eq!(named, BTreeSet::from_iter(SCOPES.split_whitespace()));
 }
 
+/// Generators turn a boolean constant into invalid code. Two types with one name would get a number.
 #[test]
-fn the_words_a_source_may_say_are_those_of_the_configuration() {
-    let document = read(router::OPENAPI);
-    let spec = &document["components"]["schemas"]["SourceSpec"]["properties"];
-    for (key, words) in [
-        ("sources.*.verify.type", &spec["verify"]["properties"]["type"]["enum"]),
-        ("sources.*.on_verify_failure", &spec["on_verify_failure"]["enum"]),
-    ] {
-        let known = KEYS.iter().find(|(known, _)| *known == key).map(|(_, kind)| *kind);
-        let Some(Kind::Word(known)) = known else { panic!("{key} takes no words") };
-        assert_eq!(*words, json!(known), "{key}");
+fn every_document_has_the_version_no_boolean_constant_and_no_numbered_schema() {
+    for document in documents() {
+        assert_eq!(document["info"]["version"], env!("CARGO_PKG_VERSION"));
+
+        let text = document.to_string();
+        assert!(!text.contains(r#""const":true"#) && !text.contains(r#""const":false"#));
+
+        let mut names =
+            document["components"]["schemas"].as_object().into_iter().flat_map(|all| all.keys());
+        assert_eq!(names.find(|name| name.ends_with(['2', '3'])), None);
     }
 }
 
@@ -118,21 +83,7 @@ fn assert_is_consistent(document: &Value) {
 
 #[test]
 fn every_reference_of_a_document_resolves_and_every_component_is_used() {
-    for text in DOCUMENTS {
-        assert_is_consistent(&read(text));
-    }
-}
-
-#[tokio::test]
-async fn the_document_of_the_control_socket_has_every_route_of_the_socket_and_no_other() {
-    let node = TestNode::start(json!({})).await;
-    let document = node.control("GET", "/openapi.json").await.unwrap().value();
-    let (documented, known) = (documented(&document), known(control_endpoints()));
-    let different = Vec::from_iter(documented.symmetric_difference(&known));
-    assert!(different.is_empty(), "only in the document, or only in the router: {different:?}");
-
-    assert_eq!(document["info"]["version"], env!("CARGO_PKG_VERSION"));
-    assert_is_consistent(&document);
+    documents().iter().for_each(assert_is_consistent);
 }
 
 /// Whether `schema`, or a schema that it refers to, forbids fields that it does not name.
@@ -153,8 +104,7 @@ fn is_closed(schema: &Value, document: &Value) -> bool {
 /// A generated client would reject the fields of a later release. `tests/clients/run.sh` finds undocumented fields.
 #[test]
 fn every_response_allows_further_fields() {
-    for text in DOCUMENTS {
-        let document = read(text);
+    for document in documents() {
         for (path, methods) in document["paths"].as_object().unwrap() {
             for (method, operation) in methods.as_object().unwrap() {
                 assert!(!is_closed(&operation["responses"], &document), "{method} {path}");
@@ -184,14 +134,17 @@ async fn a_node_serves_its_documents_and_knows_the_methods_they_name_and_no_othe
     });
     let node = TestNode::start(config).await;
     let admin = node.admin("/openapi.json").await.value();
-    assert_eq!(admin, read(router::OPENAPI));
+    assert_eq!(admin, ApiDocument::AdminPort.generate());
+    let socket = node.control("GET", "/openapi.json").await.unwrap().value();
+    assert_eq!(socket, ApiDocument::ControlSocket.generate());
+
     let mut ingest = read(ingest::OPENAPI);
     let catch = "/webhooks/{tenant_id}/{source_id}";
     ingest["paths"].as_object_mut().unwrap().remove(catch).unwrap();
     assert_eq!(node.get("/openapi.json").await.value(), ingest);
 
     let guard = Client::once(node.routes_port, "GET", "/openapi.json", &[], "").await.value();
-    assert_eq!(guard, read(route_guard::OPENAPI));
+    assert_eq!(guard, ApiDocument::RoutesPort.generate());
 
     let documents = [(node.admin_port, admin), (node.http_port, ingest), (node.routes_port, guard)];
     for (port, document) in documents {

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::{check, codes, elements, members, read, table, text};
+use crate::documents::{document, file};
+use crate::{check, codes, elements, members, table, text};
 
 const INTRODUCTION: &str = "\
 The documents also have every parameter and field, and each port serves its own at `GET /openapi.json`.
@@ -28,28 +29,30 @@ fn the_routes_page_is_current() {
 }
 
 fn api(title: &str, name: &str) -> String {
-    let file = format!("openapi/{name}.v1.json");
-    let document: Value = serde_json::from_str(&read(&file)).unwrap();
-    let (mut routes, mut errors) = (Vec::new(), BTreeSet::new());
+    let document = document(name);
+    let mut routes = Vec::new();
+    let mut errors = BTreeSet::new();
     for (path, methods) in members(&document["paths"]) {
         for (method, operation) in members(methods) {
-            let description = operation["description"].as_str().unwrap_or_default();
-            let scope = description.split_once("scope `").and_then(|(_, it)| it.split('`').next());
-            let stated = format!("Requires the scope {}.", codes(scope));
-            let summary = operation["summary"].as_str().expect(path);
+            let scope = operation["x-scope"].as_str();
             let mut failures = Vec::new();
             for (status, response) in members(&operation["responses"]) {
-                if status.starts_with(['4', '5']) {
-                    let response = resolved(&document, response);
-                    let schema = &response["content"]["application/json"]["schema"];
-                    let words = codes(error_codes(&document, schema));
-                    if scope.is_none() || !["401", "403"].contains(&status.as_str()) {
-                        failures.push(format!("{status} {words}").trim_end().to_owned());
-                    }
-                    let meaning = text(response["description"].as_str().unwrap());
-                    errors.insert([status.clone(), words, meaning]);
+                if !status.starts_with(['4', '5']) {
+                    continue;
                 }
+                let meanings = meanings(&document, resolved(&document, response));
+                if scope.is_none() || !["401", "403"].contains(&status.as_str()) {
+                    let words = Vec::from_iter(meanings.iter().map(|(words, _)| words.as_str()));
+                    failures.push(format!("{status} {}", words.join(", ")).trim_end().to_owned());
+                }
+                errors.extend(
+                    meanings.into_iter().map(|(words, meaning)| [status.clone(), words, meaning]),
+                );
             }
+
+            let summary = operation["summary"].as_str().expect(path);
+            let description = operation["description"].as_str().unwrap_or_default();
+            let stated = format!("Requires the scope {}.", codes(scope));
             routes.push([
                 format!("`{} {path}`", method.to_uppercase()),
                 codes(scope),
@@ -58,12 +61,29 @@ fn api(title: &str, name: &str) -> String {
             ]);
         }
     }
+
+    let file = file(name);
     format!(
         "\n## {title}\n\n{} Source: [`{file}`](../../{file}).\n{}{}",
         text(document["info"]["description"].as_str().unwrap()),
         table(["Request", "Scope", "Description", "Errors"], routes),
         table(["Status", "`error`", "Meaning"], errors),
     )
+}
+
+/// Returns the codes of an error response with their meanings. A generated document explains each code, and the others each response.
+fn meanings(document: &Value, response: &Value) -> Vec<(String, String)> {
+    let Some(listed) = response["x-error-codes"].as_array() else {
+        let schema = &response["content"]["application/json"]["schema"];
+        return vec![(
+            codes(error_codes(document, schema)),
+            text(response["description"].as_str().unwrap()),
+        )];
+    };
+
+    let meanings = &document["components"]["schemas"]["ApiError"]["x-meanings"];
+    let explained = |code: &str| (codes([code]), text(meanings[code].as_str().expect(code)));
+    listed.iter().filter_map(Value::as_str).map(explained).collect()
 }
 
 fn resolved<'a>(document: &'a Value, value: &'a Value) -> &'a Value {

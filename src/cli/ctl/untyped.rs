@@ -238,23 +238,9 @@ impl NodeClient {
         request: Request<Body>,
         limit: Duration,
     ) -> Result<Response<Body>, String> {
-        use crate::front::api::table::Endpoint;
         use ankusa_actors::api::{Listener, Method as Verb, Route};
 
-        let path = request.uri().path();
-        let fits = |endpoint: &Endpoint| {
-            let mut pairs = endpoint.path.split('/').zip(path.split('/'));
-            endpoint.method == request.method().as_str()
-                && endpoint.path.split('/').count() == path.split('/').count()
-                && pairs.all(|(part, segment)| part == segment || part.starts_with('{'))
-        };
-        let listener = if crate::front::api::router::admin_endpoints().iter().any(fits) {
-            Listener::AdminPort
-        } else if path.starts_with("/admin") {
-            Listener::RoutesPort
-        } else {
-            Listener::ControlSocket
-        };
+        let listener = Listener::AdminPort;
         let verbs = [Verb::Get, Verb::Post, Verb::Put, Verb::Patch, Verb::Delete];
         let verb = verbs.into_iter().find(|verb| verb.as_str() == request.method().as_str());
         Ok(self

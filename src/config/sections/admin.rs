@@ -20,12 +20,6 @@ pub(super) const BEARER: &str = "Bearer ";
 pub(super) const REPEATED_SCHEME: &str =
     "starts with `Bearer `, so a client must send that word twice; remove it";
 
-/// Each operation's description names its scope, and tests check the documents against the routers.
-const DOCUMENTS: [&str; 2] = [
-    include_str!("../../../openapi/admin.v1.json"),
-    include_str!("../../../openapi/routes.v1.json"),
-];
-
 /// Section `admin`: the listener for health checks, metrics and the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -207,19 +201,13 @@ pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
     }
 }
 
-/// Returns the scopes that the API documents mention.
-fn known_scopes() -> BTreeSet<&'static str> {
-    let mentions = DOCUMENTS.iter().flat_map(|document| document.split("scope `").skip(1));
-    mentions.filter_map(|rest| rest.split_once('`').map(|(scope, _)| scope)).collect()
-}
-
 /// Reports token scopes that no route requires.
 pub(in crate::config) fn scope_warnings(config: &Config) -> Vec<String> {
     if config.admin.tokens.is_empty() {
         return Vec::new();
     }
 
-    let known = known_scopes();
+    let known = BTreeSet::from_iter(ankusa_actors::api::SCOPES.split_whitespace());
     let grants_something = |scope: &str| match scope.strip_suffix('*') {
         Some(prefix) => known.iter().any(|known| known.starts_with(prefix)),
         None => known.contains(scope),

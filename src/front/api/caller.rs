@@ -3,7 +3,7 @@
 use std::pin::Pin;
 
 use ankusa_actors::admin::Admin;
-use ankusa_actors::api::ApiError;
+use ankusa_actors::api::{ApiError, Route};
 use ankusa_actors::model::audit::Caller;
 use ankusa_actors::model::client_ip::client_ip;
 use ankusa_actors::model::ids::HookId;
@@ -58,25 +58,19 @@ impl HasAdmin for Control {
 #[derive(Clone)]
 pub(super) struct Acting<H> {
     handler: H,
-    /// `None` for an operation of the node, which a full audit backlog does not refuse.
-    access: Option<Access>,
-}
-
-/// Wraps a handler of the control socket. It is never refused.
-pub(super) fn acting<H>(handler: H) -> Acting<H> {
-    Acting { handler, access: None }
+    route: Route,
 }
 
 impl<H> Acting<H> {
-    pub(super) fn with_access(handler: H, access: Access) -> Self {
-        Self { handler, access: Some(access) }
+    pub(super) fn new(handler: H, route: Route) -> Self {
+        Self { handler, route }
     }
 
-    /// Whether the request must be rejected while the audit backlog is full. A reload may be needed to revoke a token.
+    /// Whether the request must be rejected while the audit backlog is full. A dry run changes nothing.
     fn needs_audit_capacity(&self, request: &Request) -> bool {
-        self.access.is_some_and(|access| {
-            access.scope != "config:write" && access.scope_of_dry_run(request.uri()).is_none()
-        })
+        let dry_run_scope =
+            Access::of(&self.route).and_then(|access| access.scope_of_dry_run(request.uri()));
+        self.route.needs_audit_capacity() && dry_run_scope.is_none()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::api::ApiError;
+use ankusa_actors::api::{ApiError, Route};
 use ankusa_actors::secret_ids;
 use axum::Extension;
 use axum::body::{Body, Bytes, HttpBody};
@@ -32,6 +32,11 @@ pub(super) struct Access {
 }
 
 impl Access {
+    /// Returns `None` if the route needs no token.
+    pub(super) fn of(route: &Route) -> Option<Self> {
+        Some(Self { scope: route.scope?, dry_run_scope: route.dry_run_scope })
+    }
+
     /// Returns `None` unless the request is a dry run. A second `dry_run` cannot undo that, because a repeated parameter is rejected.
     pub(super) fn scope_of_dry_run(self, uri: &Uri) -> Option<&'static str> {
         let mut pairs = uri.query().unwrap_or_default().split('&');

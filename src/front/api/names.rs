@@ -5,7 +5,6 @@ use ankusa_actors::api::{ApiError, TenantName};
 use ankusa_actors::history::{HookPlace, SelectedNames, UnknownName};
 use axum::http::HeaderMap;
 
-use super::query::{Fields, InvalidFilter};
 use super::reply::{Handled, Reply};
 use super::request::{ApiRequest, prefers};
 use super::router::Api;
@@ -36,28 +35,6 @@ async fn check_only(api: Api, request: ApiRequest<CheckNames>) -> Handled<CheckN
     Ok(Reply::no_content())
 }
 
-pub(super) fn of_query(fields: &Fields) -> SelectedNames<'_> {
-    SelectedNames {
-        source_id: fields.text("source_id"),
-        tenant_id: fields.text("tenant_id").or(fields.text("tenant")),
-        sink: fields.text("sink"),
-        to_sink: fields.text("to_sink"),
-    }
-}
-
-/// Checks the names in a query, unless it continues an earlier request, which may have removed their last hook.
-pub(super) async fn check_query(
-    api: &Api,
-    headers: &HeaderMap,
-    fields: &Fields,
-    place: HookPlace,
-) -> Result<(), InvalidFilter> {
-    if fields.text("cursor").is_some() || fields.text("after").is_some() {
-        return Ok(());
-    }
-    check(api, headers, of_query(fields), place).await
-}
-
 /// `place` is the last one that the request reads. A request that continues an earlier one must not be checked, because that may
 /// have removed the last hook with these names.
 pub(super) async fn check_names(
@@ -74,24 +51,6 @@ pub(super) async fn check_names(
 
 fn rejection(unknown: UnknownName) -> ApiError {
     ApiError::invalid_because(unknown.field, describe(&unknown))
-}
-
-pub(super) async fn check(
-    api: &Api,
-    headers: &HeaderMap,
-    names: SelectedNames<'_>,
-    place: HookPlace,
-) -> Result<(), InvalidFilter> {
-    if prefers(headers, LENIENT) {
-        return Ok(());
-    }
-    Ok(api.admin.check_names(names, place).await?)
-}
-
-impl From<UnknownName> for InvalidFilter {
-    fn from(unknown: UnknownName) -> Self {
-        Self::of(unknown.field).because(describe(&unknown))
-    }
 }
 
 /// Lists the known names that are most similar to the unknown one, in that order.

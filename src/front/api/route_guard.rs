@@ -17,20 +17,16 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
 use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use serde_json::{Map, Value};
 
 use super::auth::Authorizer;
 use super::reply::{Handled, Reply, error_response};
 use super::request::{ApiRequest, read_body};
 use super::router::not_found;
-use super::table::{Endpoint, GET, PUBLIC, Table};
+use super::table::Table;
 use crate::config::{DefinitionKind, json_object};
-
-/// The OpenAPI document of this listener.
-pub const OPENAPI: &str = include_str!("../../../openapi/routes.v1.json");
 
 /// The state of the routes API.
 #[derive(Clone)]
@@ -41,7 +37,7 @@ pub(crate) struct RoutesApi {
 
 /// The routes of the listener.
 pub(crate) fn listener_routes(api: RoutesApi) -> Router {
-    let routes = public().merge(guarded()).router(api.authorizer.clone());
+    let routes = port_table().router(api.authorizer.clone());
     routes.fallback(not_found).method_not_allowed_fallback(not_found).with_state(api)
 }
 
@@ -53,14 +49,8 @@ pub(super) fn control_routes(admin: Admin) -> Router {
     routes.layer(if_enabled).method_not_allowed_fallback(not_found).with_state(api)
 }
 
-/// Lists the endpoints of this listener, for its documentation.
-pub fn routes_endpoints() -> Vec<Endpoint> {
-    public().merge(guarded()).endpoints()
-}
-
-fn public() -> Table<RoutesApi> {
-    let health = Table::new().add(health);
-    health.row(GET, "/openapi.json", openapi, PUBLIC, &[200])
+pub(super) fn port_table() -> Table<RoutesApi> {
+    Table::new().add(health).add(super::documents::get_of_routes).merge(guarded())
 }
 
 pub(super) fn guarded() -> Table<RoutesApi> {
@@ -73,10 +63,6 @@ async fn require_enabled(State(api): State<RoutesApi>, request: Request, next: N
         Ok(_) => next.run(request).await,
         Err(error) => error_response(&error),
     }
-}
-
-async fn openapi() -> Response {
-    ([(CONTENT_TYPE, "application/json")], OPENAPI).into_response()
 }
 
 async fn health(api: RoutesApi, _: ApiRequest<GetRoutesHealth>) -> Handled<GetRoutesHealth> {
@@ -208,10 +194,4 @@ async fn read_definition(part: DefinitionKind, body: Body) -> Result<Map<String,
 
 fn invalid_route(error: Invalid) -> ApiError {
     RouteStoreError::Invalid(error).into()
-}
-
-#[cfg(test)]
-#[test]
-fn the_openapi_document_names_each_scope() {
-    public().merge(guarded()).assert_scopes_are_documented(OPENAPI);
 }

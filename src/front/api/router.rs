@@ -8,13 +8,10 @@ use std::sync::Arc;
 use ankusa_actors::admin::Admin;
 use ankusa_actors::api::ApiError;
 use ankusa_actors::ports::BlobStores;
+use axum::Router;
 use axum::body::Body;
-use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
-use axum::{Json, Router};
+use axum::response::Response;
 use hyper::body::Incoming;
-use serde_json::{Value, json};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
@@ -29,19 +26,16 @@ use super::limits;
 use super::queue;
 use super::reload;
 use super::replays;
+use super::reply::error_response;
 use super::route_guard;
 use super::secrets;
-use super::socket_document;
 use super::sources::{self, SourcesApi};
 use super::spool::Spool;
 use super::storeless;
-use super::table::{Endpoint, GET, PUBLIC, Table};
+use super::table::Table;
 use crate::front::console;
 use crate::front::http::listener::{Origin, Serve};
 use crate::telemetry::metrics::Metrics;
-
-/// The OpenAPI document of the admin port.
-pub const OPENAPI: &str = include_str!("../../../openapi/admin.v1.json");
 
 /// The state that all routes share.
 #[derive(Clone)]
@@ -84,25 +78,14 @@ impl Serve for Routes {
 
 /// The routes of the admin port.
 pub(crate) fn admin_routes(api: Api) -> Router {
-    shared_routes(api, || OPENAPI)
-}
-
-/// The routes of both transports, each of which has its own OpenAPI `document`.
-fn shared_routes(api: Api, document: fn() -> &'static str) -> Router {
-    let routes = table(document).router(api.authorizer.clone());
+    let routes = admin_table().router(api.authorizer.clone());
     let routes = storeless::guard(routes.with_state(api.clone()), &api.admin);
     routes.merge(console::routes()).fallback(not_found).method_not_allowed_fallback(not_found)
 }
 
-/// Lists the endpoints of the admin port, for its documentation.
-pub fn admin_endpoints() -> Vec<Endpoint> {
-    table(|| OPENAPI).endpoints()
-}
-
-fn table(document: fn() -> &'static str) -> Table<Api> {
-    let openapi = move || std::future::ready(([(CONTENT_TYPE, "application/json")], document()));
+pub(super) fn admin_table() -> Table<Api> {
     Table::new()
-        .row(GET, "/openapi.json", openapi, PUBLIC, &[200])
+        .add(super::documents::get)
         .add(super::asyncapi::get)
         .merge(super::node::routes())
         .merge(reload::routes())
@@ -138,18 +121,12 @@ pub(crate) fn control_routes(control: Control) -> Router {
     let local = storeless::guard(local, &control.api.admin);
 
     let guard = route_guard::control_routes(control.api.admin.clone());
-    shared_routes(control.api, socket_document::text).merge(local).merge(guard)
-}
-
-/// Lists the endpoints of the control socket, for its documentation.
-pub fn control_endpoints() -> Vec<Endpoint> {
-    [admin_endpoints(), local_table().endpoints(), route_guard::guarded().endpoints()].concat()
+    admin_routes(control.api).merge(local).merge(guard)
 }
 
 /// The routes that only the control socket has.
-fn local_table() -> Table<Control> {
+pub(super) fn local_table() -> Table<Control> {
     Table::new()
-        .local_row(GET, "/generated.json", generated, &[200])
         .merge(super::node::control_routes())
         .merge(super::store::control_routes())
         .merge(super::process::control_routes())
@@ -160,34 +137,6 @@ fn local_table() -> Table<Control> {
         .merge(blob::control_routes())
 }
 
-async fn generated() -> Json<Value> {
-    let all =
-        [table(|| OPENAPI).operations, local_table().operations, route_guard::guarded().operations];
-    Json(super::openapi::document("all", "", &all.concat()))
-}
-
 pub(super) async fn not_found() -> Response {
-    failed(ApiError::NOT_FOUND)
-}
-
-/// Builds an error response.
-pub(super) fn refuse(status: StatusCode, body: &Value) -> Response {
-    (status, Json(body.clone())).into_response()
-}
-
-/// Converts an error to its response.
-pub(super) fn failed(error: ApiError) -> Response {
-    super::reply::error_response(&error)
-}
-
-/// Builds a 503 response with `Retry-After: 1`.
-pub(super) fn unavailable(body: &Value) -> Response {
-    let headers = HeaderMap::from_iter([(RETRY_AFTER, axum::http::HeaderValue::from_static("1"))]);
-    (StatusCode::SERVICE_UNAVAILABLE, headers, Json(body)).into_response()
-}
-
-#[cfg(test)]
-#[test]
-fn the_openapi_document_names_each_scope() {
-    table(|| OPENAPI).assert_scopes_are_documented(OPENAPI);
+    error_response(&ApiError::NOT_FOUND)
 }

@@ -1,8 +1,6 @@
-//! The description of the ingest port: its OpenAPI document and the endpoints that the document must list.
+//! The OpenAPI document of the ingest port.
 
 use ankusa_actors::edge::{IngestConfig, Routing};
-
-use crate::front::api::table::Endpoint;
 
 /// The OpenAPI document of the ingest port.
 pub const OPENAPI: &str = include_str!("../../../openapi/ingest.v1.json");
@@ -11,10 +9,6 @@ pub const OPENAPI: &str = include_str!("../../../openapi/ingest.v1.json");
 const PREFIX: &str = "/webhooks";
 const CATCH: &str = "/webhooks/{source_id}";
 const CATCH_OF_TENANT: &str = "/webhooks/{tenant_id}/{source_id}";
-/// The error statuses of a catch URL. Any 2xx is possible too, because a source configures its success response.
-const CATCH_ERROR_STATUSES: [u16; 11] = [400, 401, 403, 404, 413, 414, 429, 431, 502, 503, 508];
-/// The statuses of a provider's GET handshake.
-const GET_CATCH_STATUSES: [u16; 5] = [200, 400, 403, 404, 503];
 
 /// Returns the OpenAPI document of the ingest port, with this node's catch URLs.
 pub(super) fn document(config: &IngestConfig) -> serde_json::Value {
@@ -34,23 +28,4 @@ pub(super) fn document(config: &IngestConfig) -> serde_json::Value {
         }
     }
     document
-}
-
-/// Lists the endpoints of the ingest port, for its documentation. A node serves one of the two catch URLs, under
-/// `http.prefix`.
-pub fn ingest_endpoints() -> Vec<Endpoint> {
-    let endpoint =
-        |path, method, statuses: &[u16]| Endpoint { path, method, statuses: statuses.to_vec() };
-    let catch: Vec<u16> = (200..300).chain(CATCH_ERROR_STATUSES).collect();
-    let mut endpoints = vec![
-        endpoint("/health", "GET", &[200]),
-        endpoint("/ready", "GET", &[200, 503]),
-        endpoint("/openapi.json", "GET", &[200]),
-        endpoint(CATCH, "GET", &GET_CATCH_STATUSES),
-        endpoint(CATCH, "POST", &catch),
-        endpoint(CATCH_OF_TENANT, "GET", &GET_CATCH_STATUSES),
-        endpoint(CATCH_OF_TENANT, "POST", &catch),
-    ];
-    endpoints.sort();
-    endpoints
 }
