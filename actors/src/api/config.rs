@@ -1,7 +1,7 @@
 //! The operations on the node's configuration.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::ErrorCode::{
@@ -26,7 +26,7 @@ impl Operation for GetConfig {
 }
 
 /// The configuration, by section.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Configuration(pub Map<String, Value>);
 
 /// Reload the configuration file.

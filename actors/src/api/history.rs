@@ -102,7 +102,7 @@ impl Operation for ExportHooks {
 }
 
 /// Selects the hooks that match all of the given fields.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HookCriteria {
     #[serde(flatten)]
     pub time: TimeRange,

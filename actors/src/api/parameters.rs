@@ -84,6 +84,12 @@ impl<'de> Deserialize<'de> for TenantName {
 #[schemars(rename = "Time", extend("examples" = ["2026-12-25T10:00:00Z", "2026-12-25", "1h"]))]
 pub struct TimeText(String);
 
+impl From<TimeText> for String {
+    fn from(time: TimeText) -> Self {
+        time.0
+    }
+}
+
 impl TimeText {
     pub fn of_ms(ms: u64) -> Self {
         Self(ms.to_string())
@@ -98,7 +104,7 @@ impl TimeText {
     }
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TimeRange {
     /// At or after this time.
     pub since: Option<TimeText>,

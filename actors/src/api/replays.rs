@@ -100,7 +100,7 @@ impl Operation for ListReplays {
     type Response = Json<ReplayList>;
 }
 
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReplayList {
     pub replays: Vec<Replay>,
 }

@@ -23,10 +23,9 @@ use super::client::NodeClient;
 use super::error::ClientError;
 use super::render::printable;
 use super::time::TimeArg;
-use super::untyped::UntypedCall;
 
 /// The timeout of a lookup. A list of sinks can wait two seconds for its backlogs.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout of a check of names, for which the node may read several places.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -270,10 +269,6 @@ pub(super) fn sinks_of(list: SinkList) -> Vec<KnownSink> {
         known.push(KnownSink { entry, index });
     }
     known
-}
-
-pub(super) async fn look_up(node: &NodeClient, target: String) -> Result<Value, String> {
-    UntypedCall::get(target).timeout(LOOKUP_TIMEOUT).object(node).await.map(Value::Object)
 }
 
 fn described(noun: &str, typed: &str, known: &[String]) -> String {

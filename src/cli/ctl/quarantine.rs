@@ -86,7 +86,7 @@ impl QuarantineVerb {
     pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
         match self {
             Self::List(args) => list(client, args, json).await,
-            Self::Release(job) => Ok(release(client, job, json).await?),
+            Self::Release(job) => release(client, job, json).await,
             Self::Purge(args) => purge(client, args, json).await,
         }
     }

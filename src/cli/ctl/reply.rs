@@ -24,6 +24,11 @@ impl<T> Reply<T> {
         self.typed
     }
 
+    /// Selects one variant of a response that has several.
+    pub(super) fn narrow<U>(self, variant: impl FnOnce(T) -> Option<U>) -> Option<Reply<U>> {
+        Some(Reply { json: self.json, typed: variant(self.typed)? })
+    }
+
     /// Formats what the node has sent, for a person.
     pub(super) fn render(&self, shape: OutputShape) -> String {
         render::response(shape, &self.json)

@@ -8,17 +8,19 @@ mod single;
 
 use std::process::ExitCode;
 
+use ankusa_actors::api::history::HookCriteria;
+use ankusa_actors::api::quarantine::{ListQuarantine, QuarantineQuery};
 use clap::Args;
 
+use super::call::ApiCall;
 use super::client::NodeClient;
 use super::confirm::ConfirmArgs;
-use super::named::SelectedNames;
+use super::error::CtlError;
+use super::named::{LOOKUP_TIMEOUT, SelectedNames};
 use super::replays::whole_rate;
 use super::search::HookSelection;
 use super::usage;
 use crate::cli::print_error;
-
-pub(super) use job::{plan as plan_job, start_unwatched};
 
 #[derive(Debug, Args)]
 pub(super) struct ResendArgs {
@@ -45,13 +47,9 @@ pub(super) struct ResendArgs {
 }
 
 /// The hooks that the arguments select.
-pub(super) enum ResendTarget<'a> {
-    One {
-        typed_id: &'a str,
-        sink: Option<String>,
-    },
-    /// The parameters of a search.
-    Matches(Vec<(&'static str, String)>),
+enum ResendTarget<'a> {
+    One { typed_id: &'a str, sink: Option<String> },
+    Matches(Box<HookCriteria>),
 }
 
 impl ResendArgs {
@@ -60,19 +58,17 @@ impl ResendArgs {
     }
 
     /// Returns a usage error if the arguments select every hook.
-    pub(super) fn target(&self) -> Result<ResendTarget<'_>, String> {
-        let mut parameters = self.selection.parameters()?;
+    fn target(&self) -> Result<ResendTarget<'_>, CtlError> {
+        let criteria = self.selection.criteria()?;
+        let of_sink = HookCriteria { sink: criteria.sink.clone(), ..HookCriteria::default() };
         match &self.id {
-            Some(typed_id) if parameters.iter().all(|(name, _)| *name == "sink") => {
-                Ok(ResendTarget::One { typed_id, sink: parameters.pop().map(|(_, sink)| sink) })
+            Some(typed_id) if criteria == of_sink => Ok(ResendTarget::One { typed_id, sink: criteria.sink }),
+            None if criteria == HookCriteria::default() && !self.undelivered && !self.skipped => {
+                Err("name a hook, or select hooks with the options of search, such as --outcome dead".into())
             }
-            None if parameters.is_empty() && !self.undelivered && !self.skipped => Err(
-                "name a hook, or select hooks with the options of search, such as --outcome dead"
-                    .to_owned(),
-            ),
             id => {
-                parameters.extend(id.clone().map(|id| ("key", id)));
-                Ok(ResendTarget::Matches(parameters))
+                let key = id.clone().or(criteria.key.clone());
+                Ok(ResendTarget::Matches(Box::new(HookCriteria { key, ..criteria })))
             }
         }
     }
@@ -82,17 +78,27 @@ fn warn_of_pause() {
     print_error("warning: a paused sink gets nothing until `ankusa ctl sinks resume`");
 }
 
-/// With several `nodes`, the arguments must name one hook.
+/// Returns the id of the newest quarantined hook that matches. The token may lack the scope for that.
+async fn find_quarantined(node: &NodeClient, query: &QuarantineQuery) -> Option<String> {
+    let call = ApiCall::<ListQuarantine>::new().query(query).timeout(LOOKUP_TIMEOUT);
+    Some(call.fetch(node).await.ok()?.entries.first()?.id.clone())
+}
+
 pub(super) async fn run(
     nodes: &[NodeClient],
     args: &ResendArgs,
     json: bool,
-) -> Result<ExitCode, String> {
-    match args.target() {
-        Ok(ResendTarget::One { typed_id, sink }) => {
+) -> Result<ExitCode, CtlError> {
+    match (args.target(), nodes) {
+        (Ok(ResendTarget::One { typed_id, sink }), _) => {
             single::run(nodes, args, typed_id, sink, json).await
         }
-        Ok(ResendTarget::Matches(parameters)) => job::run(&nodes[0], args, &parameters, json).await,
-        Err(why) => Ok(usage(&why)),
+        (Ok(ResendTarget::Matches(criteria)), [node]) => {
+            job::run(node, args, &criteria, json).await
+        }
+        (Ok(ResendTarget::Matches(criteria)), _) => {
+            Ok(job::run_on_all(nodes, args, &criteria, json).await)
+        }
+        (Err(why), _) => Ok(usage(&why.to_string())),
     }
 }

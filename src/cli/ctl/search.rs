@@ -25,7 +25,6 @@ use super::render::{field, printable};
 use super::reply::Reply;
 use super::scan::{ReceivedPage, ScanProgress, must_respond, request_page};
 use super::time::TimeArg;
-use super::untyped::given_parameters;
 use super::{gaps, other_nodes};
 
 /// The most hooks that the node returns in one page.
@@ -85,15 +84,10 @@ pub(super) struct SearchCriteria {
 }
 
 impl SearchCriteria {
-    /// Returns the query parameters.
-    pub(super) fn parameters(&self) -> Vec<(&'static str, String)> {
-        given_parameters([
-            ("event_type", self.event_type.clone()),
-            ("key", self.key.clone()),
-            ("outcome", self.outcome.clone()),
-            ("status", self.status.clone()),
-            ("text", self.text.clone()),
-        ])
+    pub(super) fn terms(&self) -> HookCriteria {
+        let Self { event_type, key, outcome, status, text } = self.clone();
+        let outcome = outcome.as_deref().and_then(Outcome::parse);
+        HookCriteria { event_type, key, outcome, status, text, ..HookCriteria::default() }
     }
 
     pub(super) fn add_to<'a>(&'a self, named: SelectedNames<'a>) -> SelectedNames<'a> {
@@ -119,35 +113,14 @@ impl HookSelection {
             return Err("--until is earlier than --since".into());
         }
 
-        let SearchCriteria { event_type, key, outcome, status, text } = self.criteria.clone();
         Ok(HookCriteria {
             time: TimeArg::range(self.since, self.until),
             source_id: self.source.clone(),
             tenant_id: self.tenant.clone().map(TenantName),
-            event_type,
-            key,
-            outcome: outcome.as_deref().and_then(Outcome::parse),
             sink: self.sink.clone(),
-            status,
-            text,
             filter: self.filter.clone(),
+            ..self.criteria.terms()
         })
-    }
-
-    /// Returns the query parameters.
-    pub(super) fn parameters(&self) -> Result<Vec<(&'static str, String)>, CtlError> {
-        self.criteria()?;
-
-        let mut parameters = given_parameters([
-            ("since", self.since.map(|time| time.to_string())),
-            ("until", self.until.map(|time| time.to_string())),
-            ("source_id", self.source.clone()),
-            ("tenant_id", self.tenant.clone()),
-            ("sink", self.sink.clone()),
-            ("filter", self.filter.clone()),
-        ]);
-        parameters.extend(self.criteria.parameters());
-        Ok(parameters)
     }
 }
 

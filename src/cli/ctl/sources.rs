@@ -21,7 +21,7 @@ use super::error::{ClientError, CtlError};
 use super::named::SelectedNames;
 use super::render::OutputShape;
 use super::reply::Reply;
-use super::{render, table, with_newline};
+use super::{render, table};
 use crate::config::{self, DefinitionKind, Environment, References};
 
 #[derive(Debug, Subcommand)]
@@ -254,14 +254,6 @@ pub(super) fn read_part(
     let text = if is_stdin { config::read_document(std::io::stdin()) } else { config::read(file) };
     text.and_then(|text| part.parse(&text, references))
         .map_err(|why| format!("{}: {why}", file.display()).into())
-}
-
-pub(super) fn render_value(value: &Value, json: bool) -> String {
-    if json {
-        with_newline(&value.to_string())
-    } else {
-        render::response(OutputShape::Facts, value)
-    }
 }
 
 /// Formats the sources as a table of their main fields.

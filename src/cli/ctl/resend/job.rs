@@ -1,66 +1,78 @@
 //! `ankusa ctl resend` with the options of a search: starts a job, and waits until it has queued every hook.
 
 use std::process::ExitCode;
+use std::slice::from_ref;
 
-use ankusa_actors::api::replays::Replay;
-use ankusa_actors::model::replay::{JobKind, JobStatus, SkipReason};
+use ankusa_actors::api::TimeRange;
+use ankusa_actors::api::history::HookCriteria;
+use ankusa_actors::api::quarantine::{QuarantineFilter, QuarantineQuery};
+use ankusa_actors::api::replays::{CreateReplay, CreateReplayQuery, Replay};
+use ankusa_actors::model::replay::{JobKind, JobRequest, JobStatus, NumberOrText, SkipReason};
 use ankusa_actors::replay::{ResendPlan, StillWaiting};
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::json;
 
-use super::{ResendArgs, warn_of_pause};
+use super::{ResendArgs, find_quarantined, warn_of_pause};
+use crate::cli::ctl::call::{ApiCall, JOB_TIMEOUT};
 use crate::cli::ctl::client::NodeClient;
 use crate::cli::ctl::confirm::{ActionPlan, counted};
-use crate::cli::ctl::jobs::JOB_TIMEOUT;
-use crate::cli::ctl::named::look_up;
+use crate::cli::ctl::error::CtlError;
+use crate::cli::ctl::node_results::NodeResults;
 use crate::cli::ctl::render::printable;
-use crate::cli::ctl::reply::{Reply, elements};
-use crate::cli::ctl::untyped::{UntypedCall, with_query};
+use crate::cli::ctl::reply::Reply;
 use crate::cli::ctl::{other_nodes, replays};
 use crate::cli::{print_error, print_result};
 
 /// The reasons for which a sink lacks a hook until somebody acts.
 const HELD_REASONS: [&str; 3] = ["paused", "waits_for_other_sink", "filter"];
 
-type SearchParameters = [(&'static str, String)];
-
-fn request(args: &ResendArgs, parameters: &SearchParameters) -> Value {
-    let mut request = json!({
-        "kind": JobKind::Resend.as_str(), "to_sink": args.to_sink, "undelivered_only": args.undelivered, "rate": args.rate,
-        "skipped": args.skipped,
-    });
-    for (name, value) in parameters {
-        request[name] = json!(value);
-    }
-    request
+/// The result on one of several nodes.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum NodeResend {
+    Started(Box<Reply<Replay>>),
+    NoMatch(Box<ResendPlan>),
 }
 
-pub(in crate::cli::ctl) async fn plan(
+fn request(args: &ResendArgs, criteria: &HookCriteria) -> JobRequest {
+    JobRequest {
+        to_sink: args.to_sink.clone(),
+        undelivered_only: Some(args.undelivered),
+        skipped: Some(args.skipped),
+        rate: args.rate,
+        ..replays::job_of_search(JobKind::Resend, criteria)
+    }
+}
+
+async fn plan(
     node: &NodeClient,
     args: &ResendArgs,
-    parameters: &SearchParameters,
-) -> Result<ResendPlan, String> {
-    let call = UntypedCall::post("/v1/replays?dry_run=true").body(request(args, parameters));
-    let plan: ResendPlan = call.timeout(JOB_TIMEOUT).fetch(node).await?;
+    criteria: &HookCriteria,
+) -> Result<ResendPlan, CtlError> {
+    let call = ApiCall::<CreateReplay>::new().query(&CreateReplayQuery { dry_run: true });
+    let planned = call.body(&request(args, criteria)).timeout(JOB_TIMEOUT).fetch(node).await?;
+    let plan = planned.into_typed().into_plan().ok_or("the node has returned no plan")?;
     if args.id.is_some() && plan.matched > 1 {
         return Err(format!(
             "ambiguous_id: {} hooks match; `ankusa ctl search` lists them, and --key resends them all",
             plan.matched
-        ));
+        ).into());
     }
     Ok(plan)
 }
 
 /// A search does not list quarantined hooks, but the worker lacks them too.
-async fn report_quarantined(node: &NodeClient, parameters: &SearchParameters) {
-    const OF_QUARANTINE: [&str; 4] = ["source_id", "key", "since", "until"];
-    if parameters.iter().any(|(name, _)| *name != "sink" && !OF_QUARANTINE.contains(name)) {
+async fn report_quarantined(node: &NodeClient, criteria: &HookCriteria) {
+    let HookCriteria { time, source_id, key, sink, .. } = criteria.clone();
+    let shared = HookCriteria { time, source_id, key, sink, ..HookCriteria::default() };
+    if shared != *criteria {
         return;
     }
 
-    let value_of = |name| parameters.iter().find(|(own, _)| *own == name).map(|own| own.1.clone());
-    let target = with_query("/v1/quarantine", OF_QUARANTINE.map(|name| (name, value_of(name))));
-    let listed = look_up(node, target).await.unwrap_or_default();
-    if elements(&listed["entries"]).next().is_some() {
+    let TimeRange { since, until } = shared.time;
+    let filter = QuarantineFilter { source_id: shared.source_id, since, until };
+    let query = QuarantineQuery { filter, key: shared.key, limit: None };
+    if find_quarantined(node, &query).await.is_some() {
         print_error(
             "warning: quarantined hooks match too, and are not sent. Correct the cause that `ankusa ctl quarantine list` shows, \
              and run: ankusa ctl quarantine release",
@@ -68,12 +80,19 @@ async fn report_quarantined(node: &NodeClient, parameters: &SearchParameters) {
     }
 }
 
-/// Returns the request for the job of a plan. It sends no hook that has arrived since.
-fn planned_job(args: &ResendArgs, parameters: &SearchParameters, plan: &ResendPlan) -> UntypedCall {
-    let mut request = request(args, parameters);
-    request["until"] = json!(plan.until);
-    request["searched_at"] = json!(plan.searched_at);
-    replays::create(request)
+/// Starts the job of a plan. It sends no hook that has arrived since.
+async fn start(
+    node: &NodeClient,
+    args: &ResendArgs,
+    criteria: &HookCriteria,
+    plan: &ResendPlan,
+) -> Result<Reply<Replay>, CtlError> {
+    let request = JobRequest {
+        until: plan.until.map(NumberOrText::Number),
+        searched_at: Some(plan.searched_at),
+        ..request(args, criteria)
+    };
+    replays::create(node, &request).await
 }
 
 fn question(plan: &ResendPlan) -> ActionPlan {
@@ -118,30 +137,45 @@ fn confirm(
     asks.then(|| args.confirm.decide(node, json, question(plan))).flatten()
 }
 
-/// Starts the job on one of several nodes. Returns the job, or the plan if it has no match.
-pub(in crate::cli::ctl) async fn start_unwatched(
-    node: &NodeClient,
+/// Starts a job on each node that has a match, and waits for none.
+pub(super) async fn run_on_all(
+    nodes: &[NodeClient],
     args: &ResendArgs,
-    parameters: &SearchParameters,
-) -> Result<Map<String, Value>, String> {
-    let plan = plan(node, args, parameters).await?;
-    if plan.matched == 0 {
-        return Ok(json!(plan).as_object().cloned().unwrap_or_default());
+    criteria: &HookCriteria,
+    json: bool,
+) -> ExitCode {
+    if args.confirm.is_dry_run() {
+        let plans = NodeResults::of(nodes, async |node| plan(node, args, criteria).await).await;
+        return plans.show(json, NodeResults::sections);
     }
-    if confirm(node, args, &plan, false).is_some() {
-        return Err("no job was started".to_owned());
+
+    let resend = async |node: &NodeClient| {
+        let plan = plan(node, args, criteria).await?;
+        if plan.matched == 0 {
+            return Ok(NodeResend::NoMatch(Box::new(plan)));
+        }
+        if confirm(node, args, &plan, false).is_some() {
+            return Err(CtlError::from("no job was started"));
+        }
+        Ok(NodeResend::Started(Box::new(start(node, args, criteria, &plan).await?)))
+    };
+
+    // One after the other, because each node can have a question.
+    let mut results = Vec::new();
+    for node in nodes {
+        results.extend(NodeResults::of(from_ref(node), &resend).await.0);
     }
-    planned_job(args, parameters, &plan).object(node).await
+    NodeResults(results).show(json, NodeResults::sections)
 }
 
 /// Exits 1 if the search may have left out hooks, or a hook is not on its way to a sink that should get it.
 pub(super) async fn run(
     node: &NodeClient,
     args: &ResendArgs,
-    parameters: &SearchParameters,
+    criteria: &HookCriteria,
     json: bool,
-) -> Result<ExitCode, String> {
-    let plan = plan(node, args, parameters).await?;
+) -> Result<ExitCode, CtlError> {
+    let plan = plan(node, args, criteria).await?;
     other_nodes::report(plan.fleet.as_slice());
     if plan.incomplete {
         print_error(
@@ -149,7 +183,7 @@ pub(super) async fn run(
         );
     }
     if !args.skipped {
-        report_quarantined(node, parameters).await;
+        report_quarantined(node, criteria).await;
     }
     if plan.paused {
         warn_of_pause();
@@ -165,12 +199,12 @@ pub(super) async fn run(
         return Ok(if plan.incomplete || args.id.is_some() { ExitCode::FAILURE } else { printed });
     }
 
-    let started: Reply<Replay> = planned_job(args, parameters, &plan).fetch(node).await?;
+    let started = start(node, args, criteria, &plan).await?;
     let id = printable(&started.id);
     print_error(format_args!("the job {id} runs on the node, and continues after Ctrl-C"));
     let job = replays::wait_for_job(node, started, &id).await?;
     replays::explain(&job, &id);
-    let text = if json { format!("{}\n", job.json) } else { result_text(&job) };
+    let text = if json { format!("{}\n", json!(job)) } else { result_text(&job) };
     let printed = print_result(&text);
 
     let has_skipped = SkipReason::ALL.into_iter().any(|reason| job.counts.skipped_for(reason) > 0);

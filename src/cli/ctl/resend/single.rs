@@ -2,20 +2,20 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::api::quarantine::QuarantineQuery;
+use ankusa_actors::api::replays::{ResendHook, ResendQuery};
+use ankusa_actors::api::{ApiError, HookPath};
 use ankusa_actors::model::replay::SkipReason;
 use ankusa_actors::replay::{ResendReport, SinkResult};
-use hyper::{Method, StatusCode};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{ResendArgs, warn_of_pause};
+use super::{ResendArgs, find_quarantined, warn_of_pause};
+use crate::cli::ctl::call::{ApiCall, JOB_TIMEOUT};
 use crate::cli::ctl::client::NodeClient;
 use crate::cli::ctl::confirm::ActionPlan;
-use crate::cli::ctl::jobs::{JOB_TIMEOUT, object};
-use crate::cli::ctl::named::look_up;
-use crate::cli::ctl::render::{cell, error_response, printable};
-use crate::cli::ctl::reply::{self, elements};
-use crate::cli::ctl::search::identify;
-use crate::cli::ctl::untyped::{in_path, with_query};
+use crate::cli::ctl::error::{ClientError, CtlError};
+use crate::cli::ctl::render::printable;
+use crate::cli::ctl::search::{Unidentified, identify};
 use crate::cli::{print_remark, print_result};
 
 /// The reasons for sending nothing to a sink that are no failure.
@@ -24,34 +24,58 @@ const HARMLESS_REASONS: [&str; 3] = ["already_sent", "delivered", "filtered"];
 /// The reason that a dead letter is not queued again, and the remedy.
 const STRANDED: &str = "the sink is disabled or gone. Enable it, or if it was renamed, add --to-sink with its new name";
 
-/// An error, in the form of a node's response.
-struct ResendFailure(Value);
+const QUARANTINED: &str = "quarantined";
+
+enum ResendFailure {
+    Client(ClientError),
+    Unidentified(Unidentified),
+    /// The id of a hook in the quarantine.
+    Quarantined(String),
+}
 
 impl ResendFailure {
-    fn of_text(text: String) -> Self {
-        Self(json!({"error": "request_failed", "message": text}))
-    }
-
     fn is_not_found(&self) -> bool {
-        self.0["error"] == "hook_not_found" || self.0["error"] == "invalid_id"
-    }
-
-    fn quarantined(id: &str) -> Self {
-        let message = format!(
-            "the hook failed verification, and is in the quarantine. Correct the cause that `ankusa ctl quarantine list` shows, \
-             and run: ankusa ctl quarantine release --id {id}"
-        );
-        Self(json!({"error": "not_redeliverable", "reason": "quarantined", "message": message}))
-    }
-
-    fn text(&self) -> String {
-        match (self.0["error"].as_str(), self.0["message"].as_str()) {
-            (Some("request_failed" | "hook_not_found" | "ambiguous_id"), Some(text)) => {
-                text.to_owned()
+        match self {
+            Self::Client(error) => {
+                matches!(
+                    error.api(),
+                    Some(ApiError::HookNotFound { .. } | ApiError::InvalidId { .. })
+                )
             }
-            (Some("not_redeliverable"), Some(text)) => printable(text),
-            _other => error_response(StatusCode::OK, &self.0),
+            Self::Unidentified(why) => matches!(why, Unidentified::HookNotFound { .. }),
+            Self::Quarantined(_) => false,
         }
+    }
+
+    /// Reduces an error that explains itself to its message. With `json`, it is also printed as a node would send it.
+    fn report(self, json: bool) -> CtlError {
+        let (error, message) = match self {
+            Self::Client(error) => match error.api() {
+                Some(
+                    api @ (ApiError::HookNotFound { message: Some(message), .. }
+                    | ApiError::NotRedeliverable { message, .. }),
+                ) => (json!(api), printable(message)),
+                Some(_) | None => return error.into(),
+            },
+            Self::Unidentified(why) => {
+                let (Unidentified::HookNotFound { message }
+                | Unidentified::AmbiguousId { message }) = &why;
+                (json!(why), message.clone())
+            }
+            Self::Quarantined(id) => {
+                let message = format!(
+                    "the hook failed verification, and is in the quarantine. Correct the cause that `ankusa ctl quarantine list` \
+                     shows, and run: ankusa ctl quarantine release --id {}",
+                    printable(&id)
+                );
+                let reason = QUARANTINED.to_owned();
+                (json!(ApiError::NotRedeliverable { reason, message: message.clone() }), message)
+            }
+        };
+        if json {
+            print_remark(&format!("{error}\n"));
+        }
+        message.into()
     }
 }
 
@@ -71,26 +95,22 @@ impl HookRequest<'_> {
     ) -> Result<ResendReport, ResendFailure> {
         // A repeat is sent only if the plan has shown one.
         let undelivered_only = self.args.undelivered || plan.is_some_and(|plan| !has_repeat(plan));
-        let query = [
-            ("sink", self.sink.clone()),
-            ("to_sink", self.args.to_sink.clone()),
-            ("undelivered_only", Some(undelivered_only.to_string())),
-            ("searched_at", plan.map(|plan| plan.searched_at.to_string())),
-            ("dry_run", Some(plan.is_none().to_string())),
-        ];
-        let target = with_query(&format!("/v1/hooks/{}/resend", in_path(id)), query);
-        let response = node.send_empty(Method::POST, &target, JOB_TIMEOUT).await;
-        let response = response.map_err(ResendFailure::of_text)?;
-
-        let is_success = response.status().is_success();
-        let body = Value::Object(object(response).await.map_err(ResendFailure::of_text)?);
-        if is_success {
-            reply::read(&body).map_err(ResendFailure::of_text)
-        } else if body["reason"] == "quarantined" {
-            Err(ResendFailure::quarantined(&printable(id)))
-        } else {
-            Err(ResendFailure(body))
-        }
+        let query = ResendQuery {
+            sink: self.sink.clone(),
+            to_sink: self.args.to_sink.clone(),
+            undelivered_only,
+            searched_at: plan.map(|plan| plan.searched_at),
+            dry_run: plan.is_none(),
+        };
+        let call = ApiCall::<ResendHook>::at(&HookPath::new(id)).query(&query).timeout(JOB_TIMEOUT);
+        call.fetch(node).await.map(|report| report.into_typed()).map_err(|error| {
+            match error.api() {
+                Some(ApiError::NotRedeliverable { reason, .. }) if reason == QUARANTINED => {
+                    ResendFailure::Quarantined(id.to_owned())
+                }
+                Some(_) | None => ResendFailure::Client(error),
+            }
+        })
     }
 
     /// Returns the plan of the node that has the hook's deliveries. Any other node could only repeat it from the archive.
@@ -117,7 +137,9 @@ impl HookRequest<'_> {
                 Ok(repeat)
             }
             (_, failure) => {
-                Err(failure.unwrap_or(ResendFailure(json!({"error": "hook_not_found"}))))
+                let message = "no node has this hook".to_owned();
+                Err(failure
+                    .unwrap_or(ResendFailure::Unidentified(Unidentified::HookNotFound { message })))
             }
         }
     }
@@ -135,14 +157,14 @@ impl HookRequest<'_> {
         let failure = match identify(nodes, typed_id, true).await {
             Ok(Some(id)) => return self.best_plan(nodes, &id).await,
             Ok(None) => not_found,
-            Err(why) => ResendFailure(json!(why)),
+            Err(why) => ResendFailure::Unidentified(why),
         };
 
+        let query =
+            QuarantineQuery { key: Some(typed_id.to_owned()), ..QuarantineQuery::default() };
         for node in nodes.iter().filter(|_| failure.is_not_found()) {
-            let target = with_query("/v1/quarantine", [("key", Some(typed_id.to_owned()))]);
-            let listed = look_up(node, target).await.unwrap_or_default();
-            if let Some(entry) = elements(&listed["entries"]).next() {
-                return Err(ResendFailure::quarantined(&cell(&entry["id"])));
+            if let Some(id) = find_quarantined(node, &query).await {
+                return Err(ResendFailure::Quarantined(id));
             }
         }
         Err(failure)
@@ -189,14 +211,8 @@ pub(super) async fn run(
     typed_id: &str,
     sink: Option<String>,
     json: bool,
-) -> Result<ExitCode, String> {
-    let failed = |failure: ResendFailure| {
-        if json {
-            print_remark(&format!("{}\n", failure.0));
-        }
-        failure.text()
-    };
-
+) -> Result<ExitCode, CtlError> {
+    let failed = |failure: ResendFailure| failure.report(json);
     let request = HookRequest { args, sink };
     let (node, plan) = request.plan(nodes, typed_id).await.map_err(failed)?;
     if (args.confirm.is_dry_run() || (has_repeat(&plan) && args.confirm.needs_plan()))

@@ -1,34 +1,38 @@
 //! `ankusa ctl replays start search`: sends the result of a search to one sink, with one request per hook or as a job.
 //!
-//! The requests remain the default, because a job needs other scopes and a node after 0.4.0. They leave a waiting delivery alone.
+//! The requests are the default, because a job needs other scopes. They leave a waiting delivery alone.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ankusa_actors::api::history::HistoryPage;
+use ankusa_actors::api::bulk::StepQuery;
+use ankusa_actors::api::dead_letters::{DeadLetterFilter, DlqReplayQuery, ReplayDeadLetters};
+use ankusa_actors::api::history::{HookCriteria, SearchHistory, SearchQuery};
+use ankusa_actors::api::replays::{RedeliverHook, RedeliverQuery};
+use ankusa_actors::api::{ApiError, HookPath, Operation, Paging, TimeText};
 use ankusa_actors::history::{DeliveryEntry, HistoryEntry, Outcome};
-use ankusa_actors::model::replay::JobKind;
+use ankusa_actors::model::ids::HookId;
+use ankusa_actors::model::replay::{JobKind, JobRequest, NumberOrText};
 use ankusa_actors::model::reply::{ONLY_BY_ID, SKIP_INTERACTIVE};
-use serde::Deserialize;
+use serde::Serialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
-use super::super::{print_error, print_result};
-use super::client::NodeClient;
-use super::confirm::{ActionPlan, ConfirmArgs, counted};
-use super::search::{self, FoundHook, MatchingHooks};
-use super::sources::render_value;
-use super::untyped::{LONG_TIMEOUT, UntypedCall, in_path, with_query};
-use super::{replays, warn_of_no_effect};
+use super::{create, job_of_search, show_or_follow};
+use crate::cli::ctl::call::{ApiCall, LONG_TIMEOUT};
+use crate::cli::ctl::client::NodeClient;
+use crate::cli::ctl::confirm::{ActionPlan, ConfirmArgs, counted};
+use crate::cli::ctl::error::{ClientError, CtlError};
+use crate::cli::ctl::render::{self, OutputShape};
+use crate::cli::ctl::search::{self, FoundHook, MatchingHooks};
+use crate::cli::ctl::warn_of_no_effect;
+use crate::cli::print_error;
 
 /// The most hooks of a command without `--job`, which does not continue after an interruption.
 const MAX_RESENT: usize = 10_000;
 
-/// The error codes that concern one hook. Any other error ends the command.
-const OF_ONE_HOOK: [&str; 4] = ["hook_not_found", "gone", "not_redeliverable", "invalid_filter"];
-
 pub(super) struct SearchReplay<'a> {
-    pub(super) parameters: Vec<(&'static str, String)>,
+    pub(super) criteria: HookCriteria,
     pub(super) sink: &'a str,
     /// Hooks per second.
     pub(super) rate: Option<u64>,
@@ -42,16 +46,27 @@ pub(super) struct SearchJob {
     pub(super) watch: bool,
 }
 
-/// A response to `POST /v1/dlq/replay`.
-#[derive(Deserialize)]
-struct Step {
-    replayed: Replayed,
-    next_cursor: Option<String>,
+#[derive(Debug, thiserror::Error)]
+enum SendError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("not_redeliverable: {0}")]
+    NotRedeliverable(String),
 }
 
-#[derive(Deserialize)]
-struct Replayed {
-    moved: u64,
+impl SendError {
+    /// Any other error ends the command.
+    fn concerns_one_hook(&self) -> bool {
+        use ApiError::{Gone, HookNotFound, InvalidFilter, NotRedeliverable};
+
+        let Self::Client(error) = self else { return true };
+        matches!(
+            error.api(),
+            Some(
+                HookNotFound { .. } | Gone { .. } | NotRedeliverable { .. } | InvalidFilter { .. }
+            )
+        )
+    }
 }
 
 /// The result for a hook that was not skipped.
@@ -61,11 +76,14 @@ enum SendOutcome {
     StillQueued,
 }
 
-#[derive(Default)]
+/// The counts are hooks.
+#[derive(Default, Serialize)]
 struct ReplayTotals {
+    matched: usize,
     queued: u64,
-    still_queued: u64,
     skipped: u64,
+    still_queued: u64,
+    incomplete: bool,
 }
 
 /// Returns a hook's deliveries to `sink` that have this outcome.
@@ -89,18 +107,14 @@ fn is_position(sink: &str) -> bool {
 
 impl SearchReplay<'_> {
     /// Exits 1 if a hook could not be sent, or the search left some out.
-    pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, String> {
+    pub(super) async fn run(&self, client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
         // One hook more than the limit shows that there are too many.
-        let MatchingHooks { mut hooks, is_partial, searched_at } = search::matching(
-            client,
-            super::reply::read(&self.parameters.iter().cloned().collect())?,
-            MAX_RESENT + 1,
-        )
-        .await?;
+        let MatchingHooks { mut hooks, is_partial, searched_at } =
+            search::matching(client, self.criteria.clone(), MAX_RESENT + 1).await?;
         if hooks.len() > MAX_RESENT && self.job.is_none() {
             return Err(format!(
                 "more than {MAX_RESENT} hooks match, so nothing was sent; narrow the search, or add --job"
-            ));
+            ).into());
         }
 
         let purged = hooks.extract_if(.., |hook| self.omits(hook)).count();
@@ -116,8 +130,9 @@ impl SearchReplay<'_> {
                 self.sink
             ));
         }
-        let plan = async || Ok(self.plan(&hooks, is_partial));
-        if let Some(code) = self.confirm.check(client, json, plan).await? {
+        if self.confirm.needs_plan()
+            && let Some(code) = self.confirm.decide(client, json, self.plan(&hooks, is_partial))
+        {
             return Ok(code);
         }
 
@@ -128,30 +143,22 @@ impl SearchReplay<'_> {
             return Ok(if is_partial { ExitCode::FAILURE } else { code });
         }
 
-        let ReplayTotals { queued, still_queued, skipped } = self.send_all(client, &hooks).await?;
+        let totals =
+            ReplayTotals { incomplete: is_partial, ..self.send_all(client, &hooks).await? };
         if hooks.is_empty() {
             warn_of_no_effect("", "hook");
         }
-        let totals = json!({
-            "matched": hooks.len(),
-            "queued": queued,
-            "skipped": skipped,
-            "still_queued": still_queued,
-            "incomplete": is_partial,
-        });
-        let printed = print_result(&render_value(&totals, json));
-        Ok(if is_partial || skipped > 0 { ExitCode::FAILURE } else { printed })
+        let printed = render::print(&totals, OutputShape::Facts, json);
+        Ok(if is_partial || totals.skipped > 0 { ExitCode::FAILURE } else { printed })
     }
 
     fn is_named(&self, hook: &HistoryEntry) -> bool {
-        self.parameters.iter().any(|(_, value)| value == hook.id.as_str())
+        self.criteria.key.as_deref().and_then(HookId::parse_typed) == Some(hook.id)
     }
 
     /// Whether an operator has cancelled the hook, and the search does not ask for such hooks.
     fn omits(&self, hook: &HistoryEntry) -> bool {
-        let selects_purged = self.parameters.iter().any(|(name, value)| {
-            *name == "outcome" && Outcome::parse(value) == Some(Outcome::Purged)
-        });
+        let selects_purged = self.criteria.outcome == Some(Outcome::Purged);
         hook.is_purged_for(self.sink) && !selects_purged && !self.is_named(hook)
     }
 
@@ -164,22 +171,16 @@ impl SearchReplay<'_> {
         until_ms: u64,
         searched_at: Option<u64>,
         json: bool,
-    ) -> Result<ExitCode, String> {
-        let mut request = json!({
-            "kind": JobKind::Search.as_str(), "to_sink": self.sink, "rate": self.rate, "max_lag_ms": job.max_lag_ms,
-        });
-        for (name, value) in &self.parameters {
-            request[name] = json!(value);
-        }
-        request["until"] = json!(until_ms);
-        request["searched_at"] = json!(searched_at);
-
-        let call = replays::create(request);
-        if job.watch {
-            replays::follow(client, call, json).await
-        } else {
-            call.show(client, json).await
-        }
+    ) -> Result<ExitCode, CtlError> {
+        let request = JobRequest {
+            to_sink: Some(self.sink.to_owned()),
+            rate: self.rate,
+            max_lag_ms: job.max_lag_ms.map(NumberOrText::Number),
+            until: Some(NumberOrText::Number(until_ms)),
+            searched_at,
+            ..job_of_search(JobKind::Search, &self.criteria)
+        };
+        show_or_follow(client, create(client, &request).await?, job.watch, json).await
     }
 
     fn plan(&self, hooks: &[FoundHook], is_partial: bool) -> ActionPlan {
@@ -208,26 +209,28 @@ impl SearchReplay<'_> {
         &self,
         client: &NodeClient,
         hooks: &[FoundHook],
-    ) -> Result<ReplayTotals, String> {
+    ) -> Result<ReplayTotals, CtlError> {
         let interval = match self.rate {
             Some(rate) => Duration::from_micros(1_000_000 / rate.max(1)),
             None => Duration::ZERO,
         };
 
-        let mut totals = ReplayTotals::default();
+        let mut totals = ReplayTotals { matched: hooks.len(), ..ReplayTotals::default() };
         for (done, hook) in hooks.iter().enumerate() {
             let id = hook.id;
             let next_at = Instant::now() + interval;
             match send(client, hook, self.sink, self.is_named(hook)).await {
                 Ok(SendOutcome::Queued) => totals.queued += 1,
                 Ok(SendOutcome::StillQueued) => totals.still_queued += 1,
-                Err(why) if OF_ONE_HOOK.iter().any(|code| why.starts_with(code)) => {
+                Err(why) if why.concerns_one_hook() => {
                     print_error(format_args!("skipped {id}: {why}"));
                     totals.skipped += 1;
                 }
                 Err(why) => {
                     let matched = hooks.len();
-                    return Err(format!("{why}; stopped at hook {id}, after {done} of {matched}"));
+                    return Err(
+                        format!("{why}; stopped at hook {id}, after {done} of {matched}").into()
+                    );
                 }
             }
             sleep_until(next_at).await;
@@ -243,14 +246,14 @@ async fn send(
     found: &HistoryEntry,
     sink: &str,
     is_named: bool,
-) -> Result<SendOutcome, String> {
-    let id = found.id.to_string();
+) -> Result<SendOutcome, SendError> {
+    let id = found.id;
 
     // An unfinished delivery may have ended since the search. It is sent again only if it has become a dead letter.
     let current;
     let mut hook = found;
     if is_queued(found, sink) {
-        current = read_history(client, &id).await?;
+        current = read_history(client, id).await?;
         hook = current.as_ref().unwrap_or(found);
         if is_queued(hook, sink) || !has_delivery(hook, sink, Outcome::Dead) {
             return Ok(SendOutcome::StillQueued);
@@ -260,62 +263,71 @@ async fn send(
     let known = &hook.deliveries;
     if is_position(sink) && !known.is_empty() && known.iter().all(|delivery| delivery.sink != sink)
     {
-        return Err(format!(
-            "not_redeliverable: the hook had no sink {sink}; write the sink's name"
-        ));
+        let why = format!("the hook had no sink {sink}; write the sink's name");
+        return Err(SendError::NotRedeliverable(why));
     }
 
     let dead = deliveries(hook, sink, Outcome::Dead);
     if dead.is_empty() {
-        let path = format!("/v1/hooks/{}/redeliver", in_path(&id));
-        let call = UntypedCall::post(with_query(&path, [("sink", Some(sink.to_owned()))]));
-        let call = if is_named { call } else { call.prefer(SKIP_INTERACTIVE) };
-        call.timeout(LONG_TIMEOUT).object(client).await?;
+        let query = RedeliverQuery { sink: Some(sink.to_owned()), ..RedeliverQuery::default() };
+        let call = ApiCall::<RedeliverHook>::at(&HookPath::new(id.as_str())).query(&query);
+        for_one_hook(call, is_named).send(client).await?;
     } else if !is_named && dead.iter().any(|delivery| delivery.is_dead_interaction()) {
-        return Err(format!("not_redeliverable: {ONLY_BY_ID}"));
+        return Err(SendError::NotRedeliverable(ONLY_BY_ID.to_owned()));
     } else {
         let newest_ms = dead.iter().filter_map(|delivery| delivery.ended_at).max();
-        replay_dead_letter(client, &id, sink, newest_ms, is_named).await?;
+        replay_dead_letter(client, id, sink, newest_ms, is_named).await?;
     }
     Ok(SendOutcome::Queued)
 }
 
-async fn read_history(client: &NodeClient, id: &str) -> Result<Option<HistoryEntry>, String> {
-    let query = [("key", Some(id.to_owned())), ("limit", Some("1".to_owned()))];
-    let page: HistoryPage =
-        UntypedCall::get(with_query("/v1/history", query)).fetch(client).await?;
-    Ok(page.hooks.into_iter().next())
+fn for_one_hook<O: Operation>(call: ApiCall<O>, is_named: bool) -> ApiCall<O> {
+    let call = call.timeout(LONG_TIMEOUT);
+    if is_named { call } else { call.header("prefer", SKIP_INTERACTIVE) }
+}
+
+async fn read_history(
+    client: &NodeClient,
+    id: HookId,
+) -> Result<Option<HistoryEntry>, ClientError> {
+    let query = SearchQuery {
+        criteria: HookCriteria { key: Some(id.to_string()), ..HookCriteria::default() },
+        page: Paging { limit: Some(1), cursor: None },
+        ..SearchQuery::default()
+    };
+    let page = ApiCall::<SearchHistory>::new().query(&query).fetch(client).await?;
+    Ok(page.into_typed().hooks.pop())
 }
 
 /// The time `ended_at_ms` selects one dead letter, and spares the node a scan of the others.
 async fn replay_dead_letter(
     client: &NodeClient,
-    id: &str,
+    id: HookId,
     sink: &str,
     ended_at_ms: Option<u64>,
     is_named: bool,
-) -> Result<(), String> {
-    let ended_at = ended_at_ms.map(|ms| ms.to_string());
-    let mut cursor = None;
+) -> Result<(), SendError> {
+    let ended_at = ended_at_ms.map(TimeText::of_ms);
+    let mut query = DlqReplayQuery {
+        filter: DeadLetterFilter {
+            since: ended_at.clone(),
+            until: ended_at,
+            ..DeadLetterFilter::default()
+        },
+        sink: Some(sink.to_owned()),
+        id: Some(id),
+        ..DlqReplayQuery::default()
+    };
     loop {
-        let query = [
-            ("id", Some(id.to_owned())),
-            ("sink", Some(sink.to_owned())),
-            ("since", ended_at.clone()),
-            ("until", ended_at.clone()),
-            ("cursor", cursor),
-        ];
-        let call = UntypedCall::post(with_query("/v1/dlq/replay", query));
-        let call = if is_named { call } else { call.prefer(SKIP_INTERACTIVE) };
-        let step: Step = call.timeout(LONG_TIMEOUT).fetch(client).await?;
+        let call = for_one_hook(ApiCall::<ReplayDeadLetters>::new().query(&query), is_named);
+        let step = call.fetch(client).await?.into_typed();
         if step.replayed.moved != 0 {
             return Ok(());
         }
-
-        cursor = step.next_cursor;
-        if cursor.is_none() {
-            return Err("not_redeliverable: its dead letter is gone or unreadable, or has no sink"
-                .to_owned());
+        if step.next_cursor.is_none() {
+            let why = "its dead letter is gone or unreadable, or has no sink";
+            return Err(SendError::NotRedeliverable(why.to_owned()));
         }
+        query.step = StepQuery { cursor: step.next_cursor, ..StepQuery::default() };
     }
 }
