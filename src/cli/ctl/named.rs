@@ -15,7 +15,6 @@ use ankusa_actors::model::ids::{DEFAULT_TENANT, is_name};
 use ankusa_actors::model::input::format_instant;
 use ankusa_actors::model::units::DAY_MS;
 use futures_util::future::join_all;
-use serde_json::Value;
 
 use super::super::print_error;
 use super::call::ApiCall;
@@ -152,14 +151,14 @@ pub(super) struct NameRejection {
 pub(super) struct KnownSink {
     pub(super) entry: SinkEntry,
     /// Its position in its source.
-    index: usize,
+    pub(super) index: usize,
 }
 
 impl KnownSink {
-    /// Whether `typed` is its id, its index, or its type and index, such as `http:0`.
-    pub(super) fn matches(&self, typed: &Value) -> bool {
+    /// Whether `typed` is its id, or its type and index, such as `http:0`.
+    pub(super) fn matches(&self, typed: &str) -> bool {
         let Self { entry, index } = self;
-        *typed == entry.sink || *typed == *index || *typed == format!("{}:{index}", entry.kind)
+        typed == entry.sink || typed == format!("{}:{index}", entry.kind)
     }
 }
 

@@ -90,7 +90,7 @@ struct RetryScope {
 
 /// Selects the sources with an active sink that may have waiting deliveries; the count of a backlog can lag.
 fn waiting_sources(all: &[KnownSink], only: Option<&str>) -> RetryScope {
-    let selected = all.iter().filter(|sink| only.is_none_or(|typed| sink.matches(&json!(typed))));
+    let selected = all.iter().filter(|sink| only.is_none_or(|typed| sink.matches(typed)));
     let sinks = || selected.clone().map(|sink| &sink.entry);
     let sources: BTreeSet<_> = sinks()
         .filter(|sink| sink.state != SinkState::Paused && sink.state != SinkState::Disabled)

@@ -11,7 +11,6 @@ use ankusa_actors::history::CoveredNodes;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::replay::{JobKind, JobRequest, NumberOrText};
 use hyper::StatusCode;
-use serde_json::json;
 
 use crate::cli::ctl::call::ApiCall;
 use crate::cli::ctl::client::NodeClient;
@@ -112,7 +111,7 @@ async fn sink_ids(
             NumberOrText::Text(id) => ids.extend([Some(id.clone())]),
             NumberOrText::Number(index) => {
                 let known = known_sinks(client, request.source_id.as_deref()).await?;
-                let at_index = known.iter().filter(|sink| sink.matches(&json!(index)));
+                let at_index = known.iter().filter(|sink| sink.index as u64 == *index);
                 ids.extend(at_index.map(|sink| Some(format!("{}:{index}", sink.entry.kind))));
             }
         }
