@@ -1,5 +1,6 @@
 //! One request to a node, with the types of its operation.
 
+use std::io::Write;
 use std::marker::PhantomData;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 use url::form_urlencoded::Serializer;
 
 use super::super::http::{RequestError, read_body};
+use super::super::output::{Stdout, exit_code_of, report_write_error};
 use super::client::NodeClient;
 use super::error::{ClientError, CtlError};
 use super::render::OutputShape;
@@ -233,4 +235,19 @@ impl<T: DeserializeOwned> LineReader<T> {
             self.buffer.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
         }
     }
+}
+
+/// Streams a response body to standard output.
+pub(super) async fn stream(response: Response<Body>) -> Result<ExitCode, CtlError> {
+    let mut body = response.into_body();
+    let mut out = Stdout::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| ClientError::from(RequestError::broken(&error)))?;
+        if let Some(data) = frame.data_ref()
+            && out.write_all(data).inspect_err(report_write_error).is_err()
+        {
+            return Ok(ExitCode::FAILURE);
+        }
+    }
+    Ok(exit_code_of(out.flush()))
 }

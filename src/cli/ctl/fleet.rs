@@ -1,7 +1,4 @@
 //! `ankusa ctl --url A --url B`: runs one verb on several nodes concurrently.
-//!
-//! A node that fails is reported on standard error, and the other nodes' results are printed anyway. With `--json` the
-//! output is `{"nodes": [{"url", "result"} or {"url", "error"}]}`, in the order of the options.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

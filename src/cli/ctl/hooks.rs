@@ -20,14 +20,13 @@ use serde_json::json;
 use self::text::hook_text;
 use super::super::http::RequestError;
 use super::super::{print_remark, print_result};
-use super::call::{ApiCall, JOB_TIMEOUT};
+use super::call::{ApiCall, JOB_TIMEOUT, stream};
 use super::client::NodeClient;
 use super::error::{ClientError, CtlError};
 use super::node_results::{NodeResults, heading};
 use super::render::{self, OutputShape};
 use super::reply::Reply;
 use super::search::identify;
-use super::untyped::stream;
 
 /// The timeout of a lookup on one of several nodes, which may search the archive for two minutes.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -118,7 +117,7 @@ impl HookArgs {
         }
         if self.body {
             let response = self.body_call().send(node).await?;
-            return Ok(stream(response).await.map_err(ClientError::from)?);
+            return stream(response).await;
         }
 
         let hook = self.hook_call().fetch(node).await?;

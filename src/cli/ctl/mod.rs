@@ -24,7 +24,6 @@ mod fleet;
 mod gaps;
 mod hooks;
 mod job_lines;
-mod jobs;
 mod limits;
 mod named;
 mod node;
@@ -54,7 +53,6 @@ pub(super) mod tail;
 mod tenants;
 mod time;
 mod trial;
-mod untyped;
 mod verbs;
 
 use std::ffi::OsString;

@@ -5,11 +5,10 @@ use std::process::ExitCode;
 use ankusa_actors::api::node::{GetMetrics, GetReady, GetTree};
 use ankusa_actors::api::traffic::GetTraffic;
 
-use super::call::ApiCall;
+use super::call::{ApiCall, stream};
 use super::client::NodeClient;
-use super::error::{ClientError, CtlError};
+use super::error::CtlError;
 use super::render::OutputShape;
-use super::untyped::stream;
 
 pub(super) async fn tree(client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
     ApiCall::<GetTree>::new().show(client, OutputShape::Tree, json).await
@@ -21,7 +20,7 @@ pub(super) async fn ready(client: &NodeClient, json: bool) -> Result<ExitCode, C
 
 pub(super) async fn metrics(client: &NodeClient) -> Result<ExitCode, CtlError> {
     let response = ApiCall::<GetMetrics>::new().send(client).await?;
-    Ok(stream(response).await.map_err(ClientError::from)?)
+    stream(response).await
 }
 
 pub(super) async fn traffic(client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {

@@ -13,7 +13,6 @@ use serde_json::{Map, Value};
 use super::super::output::is_control;
 use super::super::print_result;
 use super::columns::{GAP, aligned, fitted};
-use super::reply::elements;
 
 /// The placeholder for a null or missing value.
 const NOTHING: &str = "-";
@@ -44,6 +43,11 @@ pub(super) fn response(shape: OutputShape, value: &Value) -> String {
         OutputShape::Tree => tree(value),
         OutputShape::Lines => format!("{value}\n"),
     }
+}
+
+/// Returns the elements of an array. Any other value has none.
+fn elements(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
 }
 
 fn with_columns(value: &Value, key: &str, names: &[&str]) -> Value {

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::super::print_result;
 use super::render::{self, OutputShape};
@@ -61,25 +61,11 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Reply<T> {
     }
 }
 
-pub(in crate::cli) fn read<T: DeserializeOwned>(json: &Value) -> Result<T, String> {
-    T::deserialize(json).map_err(|error| format!("cannot read the node's response: {error}"))
-}
-
-/// Returns the number in a field, or 0 if there is none.
-pub(super) fn number(fields: &Map<String, Value>, name: &str) -> u64 {
-    fields.get(name).and_then(Value::as_u64).unwrap_or(0)
-}
-
-/// Returns the elements of an array. Any other value has none.
-pub(super) fn elements(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
 #[cfg(test)]
 mod tests {
     use ankusa_actors::api::replays::Replay;
     use ankusa_actors::history::{HistoryEntry, Outcome};
-    use serde_json::json;
+    use serde_json::{from_value, json};
 
     use super::*;
 
@@ -89,7 +75,7 @@ mod tests {
         let delivery = json!({"sink": "a", "seq": 1, "outcome": "later", "attempts": []});
         let hook = json!({"id": "01900000-0000-7000-8000-000000000000", "source_id": "s", "tenant_id": "t", "received_at": 1,
             "idempotency_key": "k", "size": 1, "outcome": "dead", "deliveries": [delivery], "later": 1});
-        let hooks: Vec<Reply<HistoryEntry>> = read(&json!([hook])).unwrap();
+        let hooks: Vec<Reply<HistoryEntry>> = from_value(json!([hook])).unwrap();
         assert_eq!((hooks[0].deliveries[0].outcome, json!(hooks[0])), (Outcome::Unknown, hook));
     }
 
@@ -97,8 +83,8 @@ mod tests {
     fn a_missing_count_is_an_error() {
         let mut job = json!({"id": "7", "kind": "dlq", "state": "done", "filter": {}, "rate": 1, "max_lag_ms": 1,
             "created_at": 1, "updated_at": 1, "moved": 1, "scanned": 1, "total": 1, "skipped_by": {}, "delivered": 0, "dead": 0});
-        assert!(read::<Replay>(&job).unwrap_err().contains("`skipped`"));
+        assert!(Replay::deserialize(&job).unwrap_err().to_string().contains("`skipped`"));
         job["skipped"] = json!(0);
-        assert!(read::<Replay>(&job).is_ok());
+        assert!(Replay::deserialize(&job).is_ok());
     }
 }

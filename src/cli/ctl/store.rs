@@ -9,11 +9,10 @@ use ankusa_actors::api::store::{
 };
 
 use super::super::EXIT_WRONG_COUNTERS;
-use super::call::{ApiCall, JOB_TIMEOUT, LONG_TIMEOUT};
+use super::call::{ApiCall, JOB_TIMEOUT, LONG_TIMEOUT, stream};
 use super::client::NodeClient;
-use super::error::{ClientError, CtlError};
+use super::error::CtlError;
 use super::render::OutputShape::{Facts, Rows};
-use super::untyped::stream;
 
 pub(super) async fn stats(
     client: &NodeClient,
@@ -41,7 +40,7 @@ pub(super) async fn recount(
 
 pub(super) async fn dump(client: &NodeClient) -> Result<ExitCode, CtlError> {
     let response = ApiCall::<DumpStore>::new().send(client).await?;
-    Ok(stream(response).await.map_err(ClientError::from)?)
+    stream(response).await
 }
 
 pub(super) async fn scrub(
