@@ -141,7 +141,7 @@ impl<'a> Drain<'a> {
         let uncounted = |error: KvError| warn!(%error, "cannot count the store's rows");
         self.recount().await.unwrap_or_else(uncounted);
         if self.scope.is_all {
-            admin.resume_all_sinks().await.map_err(DrainError::release)?;
+            admin.resume_all_sinks().await?;
         }
         self.make_backlog_due(|| ()).await?;
         self.deliver(&OwnStore(admin)).await?;
@@ -244,13 +244,13 @@ impl<'a> Drain<'a> {
             on_source();
             with_rows.as_ref().is_none_or(|source_ids| source_ids.contains(source_id))
         };
-        admin.retry_backlog(scope.is_all, may_have_rows).await.map_err(DrainError::release)
+        Ok(admin.retry_backlog(scope.is_all, may_have_rows).await?)
     }
 
     /// Returns once nothing deliverable is left, or the patience has run out.
     pub(crate) async fn deliver(&mut self, store: &dyn DrainedStore) -> Result<(), DrainError> {
         if self.scope.is_all {
-            self.release = self.admin.release_quarantine().await.map_err(DrainError::release)?;
+            self.release = self.admin.release_quarantine().await?;
         }
         self.wait(store).await?;
 
@@ -337,7 +337,7 @@ impl<'a> Drain<'a> {
             let examined = job.counts.scanned;
             if self.resumed_jobs.insert(job.id, examined) != Some(examined) {
                 let patch = JobPatch { state: Some(JobStatus::Running), ..JobPatch::default() };
-                self.admin.replays.update(job.id, patch).await.map_err(DrainError::release)?;
+                self.admin.replays.update(job.id, patch).await?;
                 has_resumed = true;
             }
         }
