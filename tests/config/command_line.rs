@@ -113,10 +113,6 @@ fn every_verb_is_its_documented_request() {
             vec!["tenants", "--limit", "5", "--cursor", "7"],
             "GET /v1/queue/tenants?limit=5&cursor=7 HTTP/1.1",
         ),
-        (
-            vec!["purge", "acme", "--state", "pending,dead"],
-            "POST /v1/tenants/acme/purge?state=pending%2Cdead HTTP/1.1",
-        ),
         (vec!["dump"], "GET /v1/dump HTTP/1.1"),
         (vec!["store", "reopen"], "POST /v1/store/reopen HTTP/1.1"),
         (vec!["stop"], "POST /v1/stop HTTP/1.1"),

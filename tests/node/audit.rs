@@ -231,9 +231,13 @@ async fn changes_are_refused_while_the_lifecycle_sinks_hold_the_audit_trail_back
         assert_eq!((refused.status, refused.header("retry-after")), (503, Some("60")));
         assert_eq!(refused.value()["error"], "audit_backlog");
         assert_eq!(entries(&node).await.len(), 2, "an unpublished row is kept");
-        for (method, target) in
-            [("POST", "/v1/config/reload"), ("DELETE", "/v1/quarantine?dry_run=true")]
-        {
+        for (method, target) in [
+            ("POST", "/v1/config/reload"),
+            ("DELETE", "/v1/quarantine?dry_run=true"),
+            ("DELETE", "/v1/dlq?dry_run=true"),
+            ("POST", "/v1/dlq/replay?dry_run=true"),
+            ("POST", "/v1/deliveries/retry?source_id=acme.a&dry_run=true"),
+        ] {
             assert_eq!(ask(node.admin_port, method, target, "").await.status, 200, "{target}");
         }
         is_up.store(true, Ordering::Relaxed);

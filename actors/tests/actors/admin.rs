@@ -541,7 +541,7 @@ async fn what_was_done_before_a_reopen_is_not_said_to_be_durable() {
     secs(10).await;
     node.addresses().store.reopen().await.unwrap();
     let reopened = ApiError::store_unavailable("the store was reopened during the request");
-    assert_eq!(replay.await, Err(reopened));
+    assert_eq!(replay.await.unwrap_err(), reopened);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,5 @@
 //! Synced hooks reach their readers through memory, and the store still decides which of them exist.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 

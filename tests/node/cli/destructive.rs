@@ -111,6 +111,50 @@ async fn a_dry_run_reports_the_effect_and_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_token_that_only_reads_gets_dry_runs_which_leave_no_audit_row() {
+    const TOKEN: &str = "reader-0123456789abcdef0123456789abcdef";
+    let worker = Worker::start(Answer::status(422)).await;
+    let mut node = filled(&worker).await;
+    assert_eq!(ctl(&node, "archive flush").await.code, Some(0));
+    let scopes = ["audit:read", "deliveries:read", "dlq:read", "quarantine:read", "queue:read"];
+    node.configure(
+        json!({"admin": {"tokens": [{"name": "reader", "token": TOKEN, "scopes": scopes}]}}),
+    );
+    node.stop().await;
+    node.boot().await;
+
+    let bearer = format!("Bearer {TOKEN}");
+    let ask = async |method: &str, target: &str| {
+        node.admin_with(method, target, &[("authorization", &bearer)]).await
+    };
+    let trail = ask("GET", "/v1/audit").await.value();
+    for (method, target, count) in [
+        ("POST", "/v1/dlq/replay?source_id=demo", "/replayed/moved"),
+        ("DELETE", "/v1/dlq?source_id=demo", "/deleted"),
+        ("POST", "/v1/deliveries/retry?source_id=demo", "/dead"),
+        ("POST", "/v1/tenants/default/purge?state=dead", "/purged/dead"),
+        ("DELETE", "/v1/quarantine?source_id=pen", "/deleted"),
+    ] {
+        for (flags, status) in
+            [("", 403), ("&dry_run=false", 403), ("&dry_run=true&dry_run=false", 400)]
+        {
+            assert_eq!(
+                ask(method, &format!("{target}{flags}")).await.status,
+                status,
+                "{target}{flags}"
+            );
+        }
+        let counted = ask(method, &format!("{target}&dry_run=true")).await.value();
+        assert_eq!(
+            (counted.pointer(count), &counted["dry_run"]),
+            (Some(&json!(2)), &json!(true)),
+            "{counted}"
+        );
+    }
+    assert_eq!(ask("GET", "/v1/audit").await.value(), trail);
+}
+
+#[tokio::test]
 async fn a_terminal_is_asked_first() {
     let worker = Worker::start(Answer::status(422)).await;
     let node = filled(&worker).await;

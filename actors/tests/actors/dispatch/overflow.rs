@@ -8,6 +8,7 @@ use ankusa_actors::model::counters::Field;
 use ankusa_actors::node::Node;
 use serde_json::json;
 
+use crate::common::of_tenant;
 use crate::dispatch::world::{HTTP, World, millis, secs, stop};
 
 const BACKLOG: usize = 1_000;

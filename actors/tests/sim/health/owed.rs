@@ -15,7 +15,7 @@ use super::ledger::Mood;
 use super::world::{SECRETS, SOURCES, Setup, World, hook, respond};
 use super::{SEEDS, for_each_seed, restart};
 use crate::common::jobs::JsonJobs;
-use crate::common::{secs, seeds};
+use crate::common::{of_tenant, secs, seeds};
 use crate::simulation::Chance;
 
 /// The hooks per step, and the seconds between steps: from three hooks an hour to one a second.
