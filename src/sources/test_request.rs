@@ -156,7 +156,7 @@ fn add_spelling(hook: &mut TestHook) {
 }
 
 /// The host of real hooks, for a source with a sink that passes it on. A web server may select its site by that host.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize)]
 pub(crate) enum PublicHost {
     Known { scheme: String, host: String },
     Unknown,
@@ -202,7 +202,9 @@ pub(crate) struct TestRequest {
     /// The section `http` of the configuration: the listener that the request is for.
     #[schemars(with = "Map<String, Value>")]
     pub(crate) http: HttpConfig,
+    /// The host of real hooks, for `ankusa send`. Only for a source with a sink that passes it on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Value>")]
     pub(crate) public_host: Option<PublicHost>,
 }
 

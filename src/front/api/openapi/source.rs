@@ -173,3 +173,21 @@ fn component_name(parent: &str, key: &str) -> String {
         _other => parent.to_owned() + &String::from_iter(key.split('_').map(capitalized)),
     }
 }
+
+#[cfg(test)]
+#[test]
+fn each_key_has_its_canonical_type_and_only_the_request_is_closed() {
+    let mut named = Map::from_iter(["SourceSpec", "Source"].map(|name| (name.into(), json!({}))));
+    add_keys(&mut named);
+
+    let key = |name: &str, key: &str| named[name]["properties"][key].clone();
+    assert_eq!(key("SourceSpec", "verify")["$ref"], format!("{PREFIX}Verify"));
+    assert_eq!(key("Source", "sinks")["items"]["$ref"], format!("{PREFIX}Sink"));
+    assert_eq!(key("SourceSpec", "dedupe")["anyOf"][3], json!({"type": "boolean"}));
+    assert_eq!(key("Verify", "secret")["type"], json!(["string", "array"]));
+    assert_eq!(key("Sink", "url")["type"], "string");
+    assert_eq!(key("Sink", "concurrency")["type"], json!(["integer", "null"]));
+
+    let closed = named.iter().filter(|(_, schema)| schema["additionalProperties"] == false);
+    assert_eq!(Vec::from_iter(closed.map(|(name, _)| name)), ["SourceSpec"]);
+}
