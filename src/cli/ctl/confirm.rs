@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::super::output::prompt;
 use super::super::{print_error, print_result};
 use super::client::NodeClient;
+use super::error::CtlError;
 use super::render;
 use super::time::TimeArg;
 
@@ -62,8 +63,8 @@ impl ConfirmArgs {
         &self,
         client: &NodeClient,
         json: bool,
-        plan: impl AsyncFnOnce() -> Result<ActionPlan, String>,
-    ) -> Result<Option<ExitCode>, String> {
+        plan: impl AsyncFnOnce() -> Result<ActionPlan, CtlError>,
+    ) -> Result<Option<ExitCode>, CtlError> {
         if !self.needs_plan() {
             return Ok(None);
         }

@@ -52,7 +52,7 @@ pub(super) async fn run(
     // The erase proceeds anyway: it also blocks access to hooks that other nodes archived.
     SelectedNames::of(None, Some(tenant), None).check_names(std::slice::from_ref(client)).await;
 
-    let plan = async || Ok(plan(client, tenant).await?);
+    let plan = async || plan(client, tenant).await;
     if let Some(code) = args.confirm.check(client, json, plan).await? {
         return Ok(code);
     }

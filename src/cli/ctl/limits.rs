@@ -82,7 +82,7 @@ impl RateLimitsVerb {
                 call.body(&args.limit()).show(client, OutputShape::Facts, json).await
             }
             Self::Unset { tenant, confirm } => {
-                let plan = async || Ok(unset_plan(client, tenant).await?);
+                let plan = async || unset_plan(client, tenant).await;
                 if let Some(code) = confirm.check(client, json, plan).await? {
                     return Ok(code);
                 }

@@ -77,7 +77,7 @@ pub(super) async fn run(
         RoutesVerb::Put(args) => put(client, args, json).await,
         RoutesVerb::Delete { id, confirm } => {
             let route = RoutePath { id: id.clone() };
-            let plan = async || Ok(delete_plan(client, &route).await?);
+            let plan = async || delete_plan(client, &route).await;
             if let Some(code) = confirm.check(client, json, plan).await? {
                 return Ok(code);
             }

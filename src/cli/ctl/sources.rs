@@ -121,7 +121,7 @@ async fn list(client: &NodeClient, tenant: &str, json: bool) -> Result<ExitCode,
 
 async fn delete(client: &NodeClient, args: &DeleteArgs, json: bool) -> Result<ExitCode, CtlError> {
     let DeleteArgs { source, dead_letter, revision, confirm } = args;
-    let plan = async || Ok(args.plan(client).await?);
+    let plan = async || args.plan(client).await;
     if let Some(code) = confirm.check(client, json, plan).await? {
         return Ok(code);
     }
