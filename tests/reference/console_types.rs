@@ -19,7 +19,7 @@ fn the_types_of_the_console_are_current() {
         text += &format!("  type {name} = {};\n", typescript(schema));
     }
     text += &format!("\n{}}}\n", responses(&document));
-    check_file("src/front/console/assets/api.d.ts", &text);
+    check_file("src/front/console/assets/responses.d.ts", &text);
 }
 
 /// Declares `Response`, which maps a method and a path to the type of the response.
@@ -90,7 +90,11 @@ fn object(schema: &Value) -> String {
         let is_required = elements(&schema["required"]).any(|required| required == name);
         let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         let name = if is_word { name.clone() } else { format!("{name:?}") };
-        format!("{name}{}: {}", if is_required { "" } else { "?" }, typescript(field))
+        if is_required {
+            return format!("{name}: {}", typescript(field));
+        }
+        // An `Option` that is left out if it is `None` is described as nullable too.
+        format!("{name}?: {}", typescript(field).trim_suffix(" | null"))
     };
     format!("{{ {} }}", Vec::from_iter(members(&schema["properties"]).map(field)).join("; "))
 }

@@ -113,13 +113,11 @@ fn simplified(mut schema: Schema) -> Value {
 }
 
 fn simplify(schema: &mut Schema) {
-    // The formats are the names of Rust's integers, and a default of null says nothing.
+    // The formats are the names of Rust's integers, and a generated client would send a default that its user has not set.
     if schema.get("format").is_some_and(|format| format != "binary" && format != "date-time") {
         schema.remove("format");
     }
-    if schema.get("default").is_some_and(Value::is_null) {
-        schema.remove("default");
-    }
+    schema.remove("default");
 
     // An enum whose variants have doc comments is a list of constants, of which a generator would make one type each.
     if let Some(Value::Array(variants)) = schema.get("oneOf")

@@ -84,24 +84,37 @@ export async function send(method, path, query = {}, init = {}) {
   throw new ApiError(response.status, await response.json().catch(() => ({})));
 }
 
-/** @param {string} path @param {Query} [query] @returns {Promise<any>} */
+/** @template {string} Path @param {Path} path @param {Query} [query] @returns {Promise<Api.Response<`GET ${Path}`>>} */
 export const get = async (path, query) => (await send('GET', path, query)).json();
 
-/** @param {string} method @param {string} path @param {Query} [query] @param {object} [body] @returns {Promise<any>} */
+/** The configuration is a free-form document to the API. */
+export const getConfig = async () => /** @type {KnownKeys} */ (/** @type {unknown} */ (await get('v1/config')));
+
+/**
+ * @template {string} Method @template {string} Path
+ * @param {Method} method @param {Path} path @param {Query} [query] @param {object} [body]
+ * @returns {Promise<Api.Response<`${Method} ${Path}`>>}
+ */
 export const change = async (method, path, query, body) => (await send(method, path, query, { body: JSON.stringify(body) })).json();
 
-/** Sends a POST that the browser completes even if the tab closes. @param {string} path @param {Query} query @param {object} [body] @returns {Promise<any>} */
+/**
+ * Sends a POST that the browser completes even if the tab closes.
+ * @template {string} Path @param {Path} path @param {Query} query @param {object} [body]
+ * @returns {Promise<Api.Response<`POST ${Path}`>>}
+ */
 export const submit = async (path, query, body) => (await send('POST', path, query, { body: JSON.stringify(body), keepalive: true })).json();
 
 /**
  * Reads up to `limit` rows of a listing, whose pages can be short or empty before the end.
- * @param {string} path @param {string} key @param {Query} query @param {number} limit
- * @returns {Promise<{rows: any[], more: boolean}>}
+ * @template {string} Path @template {keyof Api.Response<`GET ${Path}`>} Key
+ * @param {Path} path @param {Key} key @param {Query} query @param {number} limit
+ * @returns {Promise<{rows: Api.Response<`GET ${Path}`>[Key], more: boolean}>}
  */
 export async function list(path, key, query, limit) {
-  const rows = [];
+  const rows = /** @type {any} */ ([]);
   let cursor = null;
   do {
+    /** @type {any} */
     const page = await get(path, { ...query, cursor, limit: Math.min(limit - rows.length, 1000) });
     rows.push(...page[key]);
     cursor = page.next_cursor;
@@ -122,7 +135,7 @@ export async function tail(query, signal) {
       if (!chunk || chunk.done) return;
       const lines = (rest + chunk.value).split('\n');
       rest = lines.pop() ?? '';
-      yield lines.filter(Boolean).map((line) => /** @type {TailEvent} */ (JSON.parse(line)));
+      yield lines.filter(Boolean).map((line) => /** @type {Api.TailEvent} */ (JSON.parse(line)));
     }
   })();
 }

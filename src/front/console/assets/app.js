@@ -109,7 +109,7 @@ async function watchIncidents(signal) {
   signal.addEventListener('abort', () => patch(part('incidents')));
   for (; !signal.aborted; await sleep(INCIDENTS_MS, signal)) {
     if (document.hidden) continue;
-    /** @type {{incidents?: Incident[], status?: number}} */
+    /** @type {{incidents?: Api.Incident[], status?: number}} */
     const { incidents, status } = await get('v1/attention').catch((error) => error);
     if (signal.aborted || status === 403) return;
     const tone = incidents?.some(({ severity }) => severity === 'critical') ? 'bad' : 'warn';
@@ -150,9 +150,9 @@ function askForToken() {
 
 /** Tenants stay in view unless the node is known to have only the default one. */
 async function findTenants() {
-  /** @type {{sinks: Sink[]} | null} */
+  /** @type {{sinks: Api.SinkStatus[]} | null} */
   const report = await get('v1/sinks').catch(() => null);
-  /** @type {HistoryValues | null} */
+  /** @type {Api.HistoryValues | null} */
   const values = report && await get('v1/history/values').catch(() => null);
   tenants.exist = !report || [...report.sinks.map((own) => own.tenant_id), ...values?.tenants ?? []].some((name) => name !== 'default');
 }
@@ -166,7 +166,7 @@ async function begin() {
 
 /** Updates the node's name and state, from routes that need no token. */
 async function probe() {
-  /** @type {[Partial<Health>, Ready] | null} */
+  /** @type {[Partial<Api.LivenessReport>, Api.Ready] | null} */
   const state = await Promise.all([get('health'), get('ready')]).catch(() => null);
   if (state && !state[1].startup) isDirect = state[1].store === 'none';
   const status = state?.[1].status === 'ready' && state[1].reasons?.intake === 'writes_failing' ? 'rejecting' : state?.[1].status;

@@ -20,8 +20,8 @@ function ceiling(value) {
 }
 
 /**
- * @param {string} title @param {Interval[]} intervals @param {(value: number | null | undefined) => string} format
- * @param {[(interval: Interval) => number | null, string][]} series the value and the label of each line
+ * @param {string} title @param {Api.TrafficInterval[]} intervals @param {(value: number | null | undefined) => string} format
+ * @param {[(interval: Api.TrafficInterval) => number | null, string][]} series the value and the label of each line
  * @param {string} style the card's class
  */
 export function chart(title, intervals, format, series, style = 'plain') {
@@ -61,7 +61,7 @@ export function chart(title, intervals, format, series, style = 'plain') {
 
 /**
  * Stacks the counts of each hour. The figures are those of the hour under the pointer, or else the totals.
- * @param {string} title @param {Hour[]} hours @param {[Counted, string][]} series the field and the label of each part of a bar
+ * @param {string} title @param {Api.TrafficHour[]} hours @param {[Counted, string][]} series the field and the label of each part of a bar
  * @param {string} style the card's class
  */
 export function bars(title, hours, series, style = 'plain') {
@@ -69,7 +69,7 @@ export function bars(title, hours, series, style = 'plain') {
   const top = ceiling(Math.max(1, ...hours.map((hour) => sum(series.map(([name]) => hour[name])))));
   const heights = hours.map((hour) => series.map(([name]) => hour[name] && Math.max(MIN_HEIGHT, (100 * hour[name]) / top)));
   const parts = series.map((_, index) => heights.map((own, at) => (own[index] ? `M${at + 0.1},${100 - sum(own.slice(0, index))}v${-own[index]}h0.8v${own[index]}Z` : '')).join(''));
-  const columns = (/** @type {(hour: Hour) => boolean} */ isShaded) => hours.map((hour, at) => (isShaded(hour) ? `M${at},0h1V100h-1Z` : '')).join('');
+  const columns = (/** @type {(hour: Api.TrafficHour) => boolean} */ isShaded) => hours.map((hour, at) => (isShaded(hour) ? `M${at},0h1V100h-1Z` : '')).join('');
   const minute = (/** @type {number} */ at) => clock(new Date(at)).slice(0, -3);
   const period = hours.length > 24 ? `last ${hours.length / 24} days` : `last ${hours.length} hours`;
   const content = () => {

@@ -45,7 +45,7 @@ export const eventId = (dedupeKey) => dedupeKey.replace(/@[0-9a-f]{16}$/i, '');
 /** @param {string} error */
 export const shortError = (error) => error.replace(/^worker answered /, 'HTTP ');
 
-/** Returns a live event's reason in words. That of an attempt already is. @param {TailEvent} event */
+/** Returns a live event's reason in words. That of an attempt already is. @param {Api.TailEvent} event */
 export const reasonOf = ({ reason, sink }) => (reason && !sink ? CAUSES[words(reason)] ?? words(reason) : reason ?? null);
 
 /**

@@ -39,7 +39,7 @@ const STEPS = [
 /** @param {Record<string, string | undefined>} selection */
 const nameOf = ({ outcome, source_id, sink }) => `${outcome === 'dead' ? 'dead letters' : 'waiting hooks'}${source_id ? ` of ${source_id}` : ''}${sink ? ` → ${sink}` : ''}`;
 
-/** Replaces the commands that the console can run with words, and returns their buttons. @param {Page} page @param {Incident} incident @param {() => void} after */
+/** Replaces the commands that the console can run with words, and returns their buttons. @param {Page} page @param {Api.Incident} incident @param {() => void} after */
 function nextStep(page, { next, dismiss }, after) {
   /** @type {Map<string, import('./actions.js').Action>} */
   const buttons = new Map();
@@ -75,7 +75,7 @@ function nextStep(page, { next, dismiss }, after) {
 /** A response is the worker's text, and is not formatted like the node's. @param {string} effect */
 const effectLine = (effect) => h('p', {}, effect.split(RESPONSE).map((part, at) => (at % 2 ? part : prose(part))));
 
-/** Returns the address that has more about an incident. For sinks, that is their rows. @param {Incident} incident @param {Attention[]} all */
+/** Returns the address that has more about an incident. For sinks, that is their rows. @param {Api.Incident} incident @param {Api.AttentionItem[]} all */
 function review({ view, items }, all) {
   // An item with several subjects has its kind as its id.
   const own = all.filter((item) => items.some((id) => (item.id === item.kind ? id.startsWith(item.id) : id === item.id)));
@@ -84,7 +84,7 @@ function review({ view, items }, all) {
   return source_id && (view ?? 'sources') === 'sources' ? sourceRoute(source_id) : view && route(view, { source_id });
 }
 
-/** @param {Incident} incident @param {() => void} after */
+/** @param {Api.Incident} incident @param {() => void} after */
 const dismissal = ({ dismiss, title }, after) => dismiss.length > 0 && action({
   label: 'Dismiss', target: title, after,
   question: [`Dismiss “${title}”?`, 'This repairs nothing and deletes no hook. A failure that continues stays listed, and the entry returns if it happens again. The audit trail records the dismissal.'],
@@ -96,7 +96,7 @@ const dismissal = ({ dismiss, title }, after) => dismiss.length > 0 && action({
 });
 
 /**
- * @param {Page} page @param {Incident} incident @param {Attention[]} items @param {() => void} after
+ * @param {Page} page @param {Api.Incident} incident @param {Api.AttentionItem[]} items @param {() => void} after
  * @param {boolean} isLocal whether it concerns only this node. A button cannot act on another one
  */
 export function incidentEntry(page, incident, items, isLocal, after) {

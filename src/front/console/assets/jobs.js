@@ -44,25 +44,25 @@ const setOrigin = (ids, address) => localStorage.setItem(ORIGINS, JSON.stringify
 /** The address of the view and its search, which is the same on each page of the results. */
 const currentAddress = () => location.hash.replace(/[?&]cursor=[^&]*/, '');
 
-/** @param {Job} job */
+/** @param {Api.Replay} job */
 export const isLive = (job) => job.state === 'running' || job.state === 'paused';
 
 /** @param {Record<string, number>} skipped_by */
 export const leftOut = (skipped_by) => Object.entries(skipped_by).filter(([, n]) => n).map(([reason, n]) => `${number(n)} ${SKIPPED[reason] ?? `skipped (${words(reason)})`}`);
 
-/** Describes the waiting hooks that `leftOut` lacks. @param {Pick<Job, 'still_waiting' | 'skipped_by'>} counts */
+/** Describes the waiting hooks that `leftOut` lacks. @param {Pick<Api.Replay, 'still_waiting' | 'skipped_by'>} counts */
 export function queuedWaits({ still_waiting, skipped_by }) {
   const [paused, limited] = [(still_waiting?.pause ?? 0) - (skipped_by.paused ?? 0), still_waiting?.rate_limit ?? 0];
   return [paused > 0 && `${number(paused)} queued for a paused sink`, limited > 0 && `${number(limited)} waiting for their sink's rate limit`].filter(Boolean);
 }
 
-/** @param {Job} job */
+/** @param {Api.Replay} job */
 const skips = (job) => [...leftOut(job.skipped_by), ...queuedWaits(job)];
 
 /**
  * A job that sent nothing, or not everything, is no success. Nor is one whose hooks are still waiting, or one that has retried some: it does
  * not follow those.
- * @param {Job} job @returns {['good' | 'plain' | 'warn', string]}
+ * @param {Api.Replay} job @returns {['good' | 'plain' | 'warn', string]}
  */
 function verdict({ kind, unit, state, moved, retried = 0, delivered, skipped_by, dead, error }) {
   const [verb, doing] = kind === 'quarantine' ? ['released', 'Releasing'] : ['resent', 'Resending'];
@@ -75,7 +75,7 @@ function verdict({ kind, unit, state, moved, retried = 0, delivered, skipped_by,
   return [delivered >= moved && retried === 0 ? 'good' : 'plain', done];
 }
 
-/** Returns a job once it has ended, or is waiting, or has run for a while. @param {Job} job @returns {Promise<Job>} */
+/** Returns a job once it has ended, or is waiting, or has run for a while. @param {Api.Replay} job @returns {Promise<Api.Replay>} */
 export async function settled(job) {
   for (const end = Date.now() + RESULT_WAIT_MS; job.state === 'running' && !job.waiting && Date.now() < end;) {
     await sleep(POLL_MS);
@@ -92,7 +92,7 @@ export async function startJobs(...requests) {
   const address = currentAddress();
   setOrigin([...origins()].filter(([, origin]) => origin === address).map(([id]) => id), null);
   const started = await Promise.all(requests.map(async (request) => {
-    const job = await submit('v1/replays', {}, request);
+    const job = /** @type {Api.Replay} */ (await submit('v1/replays', {}, request));
     setOrigin([job.id], address);
     return settled(job);
   }));
@@ -106,7 +106,7 @@ export async function startJobs(...requests) {
 /** Drops the result of a job that has ended, for a page that shows it with `jobs`. @param {import('./actions.js').Result | null} result */
 export const unlessEnded = (result) => (result === CONTINUES ? result : null);
 
-/** @param {Job} job @param {() => void} after */
+/** @param {Api.Replay} job @param {() => void} after */
 function controls(job, after) {
   /** @param {string} label @param {string} state @param {[string, string]} [question] */
   const set = (label, state, question) => action({ label, target: `job ${job.id}`, question, after,
@@ -120,7 +120,7 @@ function controls(job, after) {
     set('Cancel job', 'cancelled', ['Cancel this job?', 'It cannot be resumed. Deliveries that it has queued continue.']));
 }
 
-/** @param {Job} job @param {() => void} after */
+/** @param {Api.Replay} job @param {() => void} after */
 function entry(job, after) {
   const [tone, title] = verdict(job);
   const { ids, to_sink, keep_dead_letters, undelivered_only, ...filter } = job.filter;
@@ -136,7 +136,7 @@ function entry(job, after) {
 
 /**
  * Shows the jobs that were started at this address. It stays empty if they cannot be read.
- * @param {Page} page @param {(job: Job) => boolean} isAlsoShown selects jobs that were started elsewhere
+ * @param {Page} page @param {(job: Api.Replay) => boolean} isAlsoShown selects jobs that were started elsewhere
  * @param {() => void} onChange called when a job ends, and when its deliveries do
  */
 export function jobs(page, isAlsoShown, onChange) {
@@ -144,10 +144,10 @@ export function jobs(page, isAlsoShown, onChange) {
   /** @type {string | undefined} */
   let known;
   const view = region(page, async () => {
-    /** @type {{replays: Job[]}} */
+    /** @type {{replays: Api.Replay[]}} */
     const { replays } = await get('v1/replays').catch(() => ({ replays: [] }));
     const started = origins();
-    const isClosed = (/** @type {Job} */ job) => !isLive(job) && (started.get(job.id) === null || nodeNow() - Number(job.finished_at) >= FINISHED_SHOWN_MS);
+    const isClosed = (/** @type {Api.Replay} */ job) => !isLive(job) && (started.get(job.id) === null || nodeNow() - Number(job.finished_at) >= FINISHED_SHOWN_MS);
     const own = replays.filter((job) => started.get(job.id) === address || isAlsoShown(job));
     const states = own.map((job) => [job.id, job.state, !isLive(job) && job.delivered + job.dead >= job.moved]).join();
     if (known !== undefined && known !== states) onChange();

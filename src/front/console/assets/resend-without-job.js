@@ -6,17 +6,20 @@ import { count } from './format.js';
 
 /** @typedef {import('./resend.js').Selection} Selection */
 
-/** The route for the deliveries of each outcome. @type {Record<string, string>} */
+/** The route for the deliveries of each outcome. @type {Record<string, 'v1/dlq/replay' | 'v1/deliveries/retry'>} */
 const ROUTES = { dead: 'v1/dlq/replay', retrying: 'v1/deliveries/retry' };
 /** The fields that mean the same to these routes as to a job. */
 const SHARED_FIELDS = ['outcome', 'source_id', 'tenant_id', 'sink', 'ids'];
 
-/** Returns the number of deliveries that it has queued. @param {string} path @param {Query} query */
+/** Returns the number of deliveries that it has queued. @param {(typeof ROUTES)[string]} path @param {Query} query */
 async function queueAll(path, query) {
-  let [queued, cursor] = [0, null];
+  let queued = 0;
+  /** @type {string | null} */
+  let cursor = null;
   do {
+    /** @type {Api.ReplayedDeadLetters | Api.RetriedDeliveries} */
     const step = await change('POST', path, { ...query, cursor });
-    queued += step.replayed?.moved ?? step.made_due;
+    queued += 'replayed' in step ? step.replayed.moved : step.made_due;
     cursor = step.next_cursor;
   } while (cursor);
   return queued;

@@ -16,13 +16,13 @@ const HARMLESS = ['already_sent', 'delivered', 'filtered'];
 /** @param {Child} text */
 const warning = (text) => h('p.notice.warn', {}, h('span', {}, text));
 
-/** @param {SinkPlan} plan */
+/** @param {Api.ResendResult} plan */
 const isSent = ({ action }) => action !== 'none';
 
-/** @param {SinkPlan} plan */
+/** @param {Api.ResendResult} plan */
 const line = (plan) => [h('b', {}, plan.sink), plan.paused && isSent(plan) && ' (paused)', ': ', prose(plan.message)];
 
-/** @param {SinkPlan[]} sinks @returns {Result} */
+/** @param {Api.ResendResult[]} sinks @returns {Result} */
 function report(sinks) {
   const [sent, problems] = [sinks.filter(isSent), sinks.filter((own) => own.paused || !(isSent(own) || HARMLESS.includes(own.reason ?? '')))];
   const title = sent.length > 0 ? `Queued for ${sent.map((own) => own.sink).join(', ')}` : 'Nothing was resent';
@@ -32,16 +32,17 @@ function report(sinks) {
 /** Selects the dead and the retrying deliveries of a hook. History also has those of its copies. @param {Hook} hook @returns {Selection[]} */
 function failedDeliveries({ id, deliveries, history }) {
   const outcomes = [...deliveries.map(({ state }) => (state === 'scheduled' ? 'retrying' : state)), ...(history?.deliveries ?? []).map(({ outcome }) => outcome)];
-  return ['retrying', 'dead'].filter((outcome) => outcomes.includes(outcome)).map((outcome) => ({ outcome, ids: [id] }));
+  return ['retrying', 'dead'].filter((outcome) => outcomes.some((own) => own === outcome)).map((outcome) => ({ outcome, ids: [id] }));
 }
 
 /** Resends one hook, if the user confirms. @param {Page} page @param {Hook} hook @returns {Promise<Result | null>} */
 export function resendHook(page, hook) {
+  /** @type {`v1/hooks/${string}/resend`} */
   const path = `v1/hooks/${encodeURIComponent(hook.id)}/resend`;
   return change('POST', path, { dry_run: true }).then((plan) => confirmHook(page, path, plan), (error) => resendWithoutPlan(page, error, failedDeliveries(hook)));
 }
 
-/** @param {Page} page @param {string} path @param {{searched_at: number, sinks: SinkPlan[]}} plan @returns {Promise<Result | null>} */
+/** @param {Page} page @param {`v1/hooks/${string}/resend`} path @param {Api.ResendReport} plan @returns {Promise<Result | null>} */
 async function confirmHook({ signal }, path, { searched_at, sinks }) {
   if (signal.aborted) return null;
   if (!sinks.some(isSent)) return report(sinks);
@@ -55,7 +56,7 @@ async function confirmHook({ signal }, path, { searched_at, sinks }) {
 
 /** The node's plans for some selections, and the jobs that carry them out. */
 class Plan {
-  /** @param {{request: Selection, counts: ResendCounts}[]} parts */
+  /** @param {{request: Selection, counts: Api.ResendPlan}[]} parts */
   constructor(parts) {
     this.parts = parts;
   }
@@ -65,7 +66,7 @@ class Plan {
     return new Plan(await Promise.all(selections.map(async (selection) => {
       // The sink of a selection is only a filter of the page. Choosing another sink does not give up its dead letters.
       const request = { kind: 'resend', ...selection, to_sink, keep_dead_letters: to_sink && selection.sink ? true : undefined };
-      return { request, counts: await change('POST', 'v1/replays', { dry_run: true }, request) };
+      return { request, counts: /** @type {Api.ResendPlan} */ (await change('POST', 'v1/replays', { dry_run: true }, request)) };
     })));
   }
 

@@ -10,22 +10,22 @@ import { clock } from './zone.js';
 const RECENT = 25;
 const UNMATCHED = { archived: 'archived, and a resend can deliver it', discarded: 'discarded', kept: 'kept, because a path does not fit it' };
 
-/** @param {string} id @param {Definition} source @returns {Promise<Trial>} */
+/** @param {string} id @param {Definition} source @returns {Promise<Api.FilterTrial>} */
 export const tryOn = async (id, source) => (await send('POST', `v1/hooks/${encodeURIComponent(id)}/try-filters`, {}, { body: JSON.stringify(source) })).json();
 
-/** @param {Preview} preview */
+/** @param {Api.TemplatePreview} preview */
 const rendered = ({ error, body: text, content_type, headers, truncated }) => [
   error && h('p.notice.bad', {}, error),
   text !== null && h('div.body', {}, body(new TextEncoder().encode(text), content_type, error !== null)),
   h('p.muted', {}, [content_type, headers.length > 0 && `headers: ${headers.join(', ')}`, truncated && 'only the start is shown'].filter(Boolean).join(' · '))];
 
-/** Shows whether each sink gets the hook, with the test that failed or the rendered body. @param {Trial['sinks']} sinks */
+/** Shows whether each sink gets the hook, with the test that failed or the rendered body. @param {Api.FilterTrial['sinks']} sinks */
 export const verdicts = (sinks) => h('ul.verdicts', {}, sinks.map(({ index, name, type, selected, undecided, reason, preview }) => h('li', {},
   h('div.verdict', {}, h('strong.wrap', {}, name ?? `${type}:${index}`),
     preview?.error || undecided ? h('span.badge.bad', {}, undecided ? 'undecided: dead letter' : 'template fails') : h(`span.badge.${selected ? 'good' : 'plain'}`, {}, selected ? 'selected' : 'not selected')),
   reason && h('samp', {}, reason), preview && rendered(preview))));
 
-/** @param {Trial} trial */
+/** @param {Api.FilterTrial} trial */
 function report({ id, source_id, event_type, sinks, unmatched, warnings }) {
   return [
     facts([['Hook', [hookLink(id), ` of ${source_id}`]], ['Event type', event_type ?? '–']]),

@@ -28,7 +28,7 @@ const REPLIES = {
 /** A request id or a time, by which the responses of one failure differ. */
 const VARYING = /\b[\da-f]{8}[\da-f-]*\b|\d{4}-\d\d-\d\d[T ][\d:.]+Z?/gi;
 
-/** Whether the handler has sent one of the sink's `accepted_responses`. @param {Attempt | undefined} attempt */
+/** Whether the handler has sent one of the sink's `accepted_responses`. @param {Api.HistoryAttempt | undefined} attempt */
 export const isDeclined = (attempt) => Boolean(attempt?.is_delivered) && (attempt?.status ?? 0) >= 300;
 
 /** @param {string} state @param {Child} title @param {Child[]} detail */
@@ -40,15 +40,15 @@ const muted = (text) => text && h('span.muted', {}, text);
 /** @param {Child} text */
 const remark = (text) => h('li.muted', {}, text);
 
-/** Whether a replay has started a new run of attempts. @param {Attempt} attempt @param {Attempt} before */
+/** Whether a replay has started a new run of attempts. @param {Api.HistoryAttempt} attempt @param {Api.HistoryAttempt} before */
 const isNewRun = (attempt, before) => attempt.number <= before.number || attempt.replay_id !== before.replay_id;
 
-/** @param {Attempt} attempt */
+/** @param {Api.HistoryAttempt} attempt */
 const resultOf = ({ is_delivered, status, error, response, reply }) => JSON.stringify([is_delivered, status, error, response?.replace(VARYING, ''), reply]);
 
-/** Groups consecutive attempts that have the same result. @param {Attempt[]} all */
+/** Groups consecutive attempts that have the same result. @param {Api.HistoryAttempt[]} all */
 function equalAttempts(all) {
-  /** @type {Attempt[][]} */
+  /** @type {Api.HistoryAttempt[][]} */
   const groups = [];
   all.forEach((attempt, at) => {
     const before = all[at - 1];
@@ -58,7 +58,7 @@ function equalAttempts(all) {
   return groups;
 }
 
-/** Shows equal attempts as one, with the response of the newest. @param {Attempt[]} group */
+/** Shows equal attempts as one, with the response of the newest. @param {Api.HistoryAttempt[]} group */
 function attemptGroup(group) {
   const [first] = group;
   const last = group[group.length - 1];
@@ -72,7 +72,7 @@ function attemptGroup(group) {
     failure(error === `worker answered ${status}` ? null : error, response), reply && h('p.muted', {}, REPLIES[reply] ?? reply));
 }
 
-/** History keeps the first attempt and the last nine of each run. @param {Attempt[]} all */
+/** History keeps the first attempt and the last nine of each run. @param {Api.HistoryAttempt[]} all */
 const attempts = (all) => equalAttempts(all).map((group, at, groups) => {
   const [first] = group;
   const before = groups[at - 1]?.at(-1);
@@ -80,23 +80,23 @@ const attempts = (all) => equalAttempts(all).map((group, at, groups) => {
   return [attemptGroup(group), omitted > 0 && remark(`${count(omitted, 'attempt')} not recorded`), before && isNewRun(first, before) && remark('Resent')];
 }).reverse();
 
-/** The queue keeps the number of failed attempts, and the details of the last one. @param {Delivery} queued */
+/** The queue keeps the number of failed attempts, and the details of the last one. @param {Api.ExplainedDelivery} queued */
 const lastAttempt = ({ attempts, last_error, response }) => [
   (attempts > 0 || last_error) && h('li', {}, attempts > 0 && `Attempt ${attempts} failed`, failure(last_error, response)),
   attempts > 1 && remark(`${count(attempts - 1, 'earlier attempt')} failed`),
 ];
 
-/** @param {Delivery} queued */
+/** @param {Api.ExplainedDelivery} queued */
 const schedule = ({ state, wait }) => (wait ? prose(wait) : state === 'inflight' && 'An attempt is in progress.');
 
-/** A delivery that waits in the node's memory is `inflight` too, which would read as an attempt. @param {Delivery} queued */
+/** A delivery that waits in the node's memory is `inflight` too, which would read as an attempt. @param {Api.ExplainedDelivery} queued */
 const shownState = ({ state, wait, attempts }) => (state === 'inflight' && wait ? (attempts ? 'scheduled' : 'pending') : state);
 
-/** @param {Delivery} queued */
+/** @param {Api.ExplainedDelivery} queued */
 const queuedStep = (queued) => step(shownState(queued), [h('strong', {}, queued.sink), badge(shownState(queued)), muted(queued.destination)],
   h('p', {}, schedule(queued)), h('ol.attempts', {}, lastAttempt(queued)));
 
-/** @param {RecordedDelivery} recorded @param {Delivery | undefined} queued */
+/** @param {Api.HistoryDelivery} recorded @param {Api.ExplainedDelivery | undefined} queued */
 function recordedStep({ sink, replayed_to, superseded_by, outcome, replay_id, ended_at, last_error, attempts: all }, queued) {
   // A delivery can also fail without an attempt, for example when its sink is removed.
   const reason = outcome !== 'delivered' && last_error !== all.at(-1)?.error && last_error;
@@ -107,15 +107,15 @@ function recordedStep({ sink, replayed_to, superseded_by, outcome, replay_id, en
     h('ol.attempts', {}, all.length === 0 && queued ? lastAttempt(queued) : [reason && h('li', {}, failure(reason, null)), attempts(all)]));
 }
 
-/** @param {TailEvent} event */
+/** @param {Api.TailEvent} event */
 const eventStep = ({ event, sink, attempt, at, reason }) =>
   step(event, [h('strong', {}, sink ?? 'Ingest'), attempt && `Attempt ${attempt}`, badge(event), muted(time(at))], failure(reason ?? null, null));
 
-/** @param {Hook} found @param {TailEvent[]} events those that happened while this page was open */
+/** @param {Hook} found @param {Api.TailEvent[]} events those that happened while this page was open */
 export function timeline({ received_at, history, deliveries }, events) {
   // The sinks that did not select the hook come last.
   const recorded = (history?.deliveries ?? []).toReversed().toSorted((a, b) => Number(a.outcome === 'filtered') - Number(b.outcome === 'filtered'));
-  /** @param {RecordedDelivery} one @param {Delivery} other */
+  /** @param {Api.HistoryDelivery} one @param {Api.ExplainedDelivery} other */
   const isSame = (one, other) => (one.replayed_to ?? one.sink) === other.sink && one.seq === other.seq;
   return h('ol.timeline', {},
     deliveries.filter((queued) => !recorded.some((own) => isSame(own, queued))).map(queuedStep),

@@ -72,7 +72,7 @@ export function anyId({ id, dedupe_key }) {
 /** @param {{source_id: string | null, tenant_id?: string | null, subpath?: string}} hook */
 export const origin = ({ source_id, tenant_id, subpath }) => [source_id, subpath && h('span.muted', {}, subpath), tenant_id && tenant_id !== 'default' && h('span.muted', {}, ` (${tenant_id})`)];
 
-/** @param {number | string | null} at */
+/** @param {number | string | null | undefined} at */
 export function time(at) {
   const date = new Date(at ?? NaN);
   return Number.isNaN(date.getTime()) ? '–' : h('time', { title: date.toISOString() }, clock(date));

@@ -17,7 +17,7 @@ export function audit(page) {
   };
   /** @type {ReturnType<typeof region>} */
   const view = region(page, async () => {
-    /** @type {{rows: AuditEntry[], more: boolean}} */
+    /** @type {{rows: Api.AuditEntry[], more: boolean}} */
     const { rows, more } = await list('v1/audit', 'entries', filterOf(page, FIELDS), limit);
     if (rows.length === 0) return card(null, empty('No changes found', 'Changes made through the console, the API or ankusa ctl are recorded here.'));
     return card(null, table(rows, [

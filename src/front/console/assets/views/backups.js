@@ -8,7 +8,7 @@ import { badge, card, empty, failure, heading, notice, region, stat, table, time
 /** @param {string} title @param {string | null} text */
 const error = (title, text) => notice('bad', title, text);
 
-/** @param {Backup} status */
+/** @param {Api.BackupOverview} status */
 function summary({ last, age_ms, fresh, running, failures, last_error, targets, verified, advice, diverged }) {
   const checks = Object.entries(verified);
   return [
@@ -23,7 +23,7 @@ function summary({ last, age_ms, fresh, running, failures, last_error, targets, 
   ];
 }
 
-/** @param {Restore} report */
+/** @param {Api.RestoreReport} report */
 function restored({ backup_id, backup_at, restored_at, hooks_from_archive, hooks_from_log, archive, unread_segments, log, resend, earlier, advice }) {
   return [
     h(`div.notice.${resend || archive === 'pending' ? 'warn' : 'good'}`, {}, h('div', {},
@@ -35,7 +35,7 @@ function restored({ backup_id, backup_at, restored_at, hooks_from_archive, hooks
   ];
 }
 
-/** @param {BackupList} listed */
+/** @param {Api.BackupList} listed */
 function stored({ backups: rows, errors }) {
   return [errors.map(({ target, message }) => error(`Cannot list the ${target} store`, message)),
     card('Stored backups', rows.length === 0 ? empty('No backups yet', 'Run ankusa ctl backup now to take one immediately.')
@@ -48,10 +48,10 @@ function stored({ backups: rows, errors }) {
 
 /** @param {Page} page */
 export function backups(page) {
-  /** Listing reads the object stores, so it is repeated only after a new backup. @type {{after: string | undefined, list: BackupList} | undefined} */
+  /** Listing reads the object stores, so it is repeated only after a new backup. @type {{after: string | undefined, list: Api.BackupList} | undefined} */
   let cached;
   const view = region(page, async () => {
-    /** @type {Backup} */
+    /** @type {Api.BackupOverview} */
     const status = await get('v1/backup');
     if (!status.enabled) return card(null, empty('Backups are off', 'Set backup.enabled: true, so that a new host can restore this store from the object store.'));
     if (!cached || cached.after !== status.last?.id) cached = { after: status.last?.id, list: await get('v1/backup/list') };

@@ -28,7 +28,7 @@ function resendMatching(page, filter) {
   };
 }
 
-/** A hook can have a dead letter at several sinks, so each sink has its own job. @param {DeadLetter[]} rows */
+/** A hook can have a dead letter at several sinks, so each sink has its own job. @param {Api.DeadLetterEntry[]} rows */
 const bySink = (rows) => [...Map.groupBy(rows, (row) => row.sink)].map(([sink, own]) => ({ outcome: 'dead', sink, ids: [...new Set(own.map((row) => row.id))] }));
 
 /** @param {Page} page */
@@ -38,7 +38,7 @@ export function deadLetters(page) {
   /** @type {ReturnType<typeof triage>} */
   const view = triage(page, {
     noun: 'dead letter',
-    load: () => /** @type {Promise<{rows: DeadLetter[], more: boolean}>} */ (list('v1/dlq', 'entries', filter, LOADED)),
+    load: () => /** @type {Promise<{rows: Api.DeadLetterEntry[], more: boolean}>} */ (list('v1/dlq', 'entries', filter, LOADED)),
     reason: (row) => shortError(row.reason),
     response: (row) => row.response,
     columns: [['Dead since', (row) => time(row.dead_lettered_at)], ['Sink', (row) => [origin(row), ` → ${row.sink}`]], ['Id', anyId]],

@@ -13,7 +13,7 @@ export const PAYLOAD = [['filter', 'Payload filter', '{json.data.object.customer
 /** @param {Page} page @param {Child} [advice] the reason that this list replaces that of history */
 export function deliveries(page, advice) {
   const view = region(page, async () => {
-    /** @type {{rows: Delivery[], more: boolean}} */
+    /** @type {{rows: Api.Delivery[], more: boolean}} */
     const { rows, more } = await list('v1/deliveries', 'deliveries', filterOf(page, FIELDS), SHOWN);
     if (rows.length === 0) return card(null, empty('No unfinished deliveries', 'A delivery is listed here until it succeeds or is deleted.'));
     return [card(null, table(rows, [

@@ -76,7 +76,7 @@ function mainAction(page, found, after) {
 
 /** Returns the search that finds `id` as an event's id or in a body. Either can have the form of a hook id. @param {string} id */
 async function otherSearch(id) {
-  /** @param {Query} query @returns {Promise<HistoryPage | null>} */
+  /** @param {Query} query @returns {Promise<Api.HistoryPage | null>} */
   const first = (query) => get('v1/history', { ...query, limit: 1 }).catch(() => null);
   if ((await first({ key: id }))?.hooks.some((own) => eventId(own.dedupe_key ?? '') === id)) return { key: id };
   const inBodies = await first({ text: id });
@@ -165,7 +165,7 @@ const canChange = ({ deliveries, history }) => deliveries.length > 0 || history?
 
 /** @param {Page} page @param {boolean} isDirect */
 export function hook(page, isDirect) {
-  /** @type {TailEvent[]} */
+  /** @type {Api.TailEvent[]} */
   const events = [];
   /** @type {Hook | null} */
   let found = null;

@@ -40,21 +40,20 @@ async function openListed({ signal }, key) {
     return true;
   };
   for (const path of end ? ['v1/quarantine', 'v1/dlq', 'v1/deliveries'] : []) {
-    /** @type {{entries?: Stuck[], deliveries?: Delivery[]}} */
+    /** @type {{entries?: Stuck[], deliveries?: Api.Delivery[]}} */
     const listed = await get(path, { limit: 1000 }).catch(() => ({}));
     const found = [...listed.entries ?? listed.deliveries ?? []].find(({ id }) => id?.endsWith(end));
     if (found?.id) return open(find(found.id));
   }
   const held = await get('v1/quarantine', { key, limit: 1 }).catch(() => null);
-  return held?.entries.length > 0 && open(route('quarantine', { key }));
+  return Boolean(held?.entries.length) && open(route('quarantine', { key }));
 }
 
 /** Joins responses, which can be short or empty, into a page. @param {Page} page @param {Query} selection */
 async function load({ query, signal }, selection) {
-  /** @type {HistoryPage} */
+  /** @type {FoundHooks} */
   const all = { hooks: [], unreadable: [], next_cursor: query.cursor, oldest_at: null };
   for (let requests = 0; requests < PAGE_REQUESTS && !signal.aborted; requests++) {
-    /** @type {HistoryPage} */
     const { hooks, unreadable, missing, fleet, discarding_sources, next_cursor, oldest_at, scanned_bytes, undecided, warnings } = await get('v1/history', { ...selection, cursor: all.next_cursor, limit: PAGE_ROWS - all.hooks.length });
     all.hooks.push(...hooks);
     all.unreadable.push(...unreadable);
@@ -67,11 +66,11 @@ async function load({ query, signal }, selection) {
   return all;
 }
 
-/** @typedef {{selection: Query, found: HistoryPage, remark?: Child}} SearchResult */
+/** @typedef {{selection: Query, found: FoundHooks, remark?: Child}} SearchResult */
 
 /**
  * Searches for the text of the search box: as an event type, then as an id, and then in the bodies.
- * @param {Page} page @param {Query} filter @param {HistoryValues | null} values null without history @returns {Promise<SearchResult>}
+ * @param {Page} page @param {Query} filter @param {Partial<Api.HistoryValues> | null} values null without history @returns {Promise<SearchResult>}
  */
 async function lookUp(page, filter, values) {
   const { q } = page.query;
@@ -96,10 +95,10 @@ async function lookUp(page, filter, values) {
   }
 }
 
-/** Returns the hook's outcome. In a search by sink, it is that of the sink's last delivery. @param {HistoryEntry} entry @param {Query} selection */
+/** Returns the hook's outcome. In a search by sink, it is that of the sink's last delivery. @param {Api.HistoryEntry} entry @param {Query} selection */
 const outcomeOf = ({ outcome, deliveries }, { sink }) => deliveries.findLast((own) => sink && [own.sink, own.replayed_to].includes(String(sink)))?.outcome ?? outcome;
 
-/** Shows the outcome. For a failure it adds the last error, and its sinks if the hook has others. @param {HistoryEntry} entry @param {Query} selection */
+/** Shows the outcome. For a failure it adds the last error, and its sinks if the hook has others. @param {Api.HistoryEntry} entry @param {Query} selection */
 function outcomeCell(entry, selection) {
   const outcome = outcomeOf(entry, selection);
   const failed = entry.deliveries.filter((own) => own.outcome === outcome && (!selection.sink || [own.sink, own.replayed_to].includes(String(selection.sink))));
@@ -116,7 +115,7 @@ function outcomeCell(entry, selection) {
 function listing(page, draw, onStart) {
   /** @type {Set<string>} */
   const selected = (page.kept.selected ??= new Set());
-  /** @param {HistoryEntry[]} rows @param {string} label */
+  /** @param {Api.HistoryEntry[]} rows @param {string} label */
   const checkbox = (rows, label) => {
     const checked = rows.every(({ id }) => selected.has(id));
     const onchange = () => {
@@ -125,7 +124,7 @@ function listing(page, draw, onStart) {
     };
     return h('input', { type: 'checkbox', checked, onchange, 'aria-label': label });
   };
-  /** @param {Query} selection @param {HistoryEntry[]} chosen */
+  /** @param {Query} selection @param {Api.HistoryEntry[]} chosen */
   const resend = async (selection, chosen) => {
     const only = chosen.length > 0 && { ids: chosen.map(({ id }) => id), ...rangeOf(chosen.map((own) => own.received_at)) };
     // A job needs at least one selecting field.
@@ -153,15 +152,15 @@ function listing(page, draw, onStart) {
   };
 }
 
-/** @param {string} tone @param {string} title @param {HistoryPage['unreadable']} ranges */
+/** @param {string} tone @param {string} title @param {FoundHooks['unreadable']} ranges */
 const uncovered = (tone, title, ranges) => ranges.length > 0 && notice(tone, title, [
   ranges.slice(0, UNREADABLE_SHOWN).map(({ from, to, reason }) => [from ? [time(from), ' to '] : 'Until ', time(to), `: ${reason}`, h('br')]),
   ranges.length > UNREADABLE_SHOWN && `${ranges.length - UNREADABLE_SHOWN} more ranges. Narrow the time range to see them.`]);
 
-/** Returns the gaps that the page has reached. @param {HistoryPage} found */
+/** Returns the gaps that the page has reached. @param {FoundHooks} found */
 const gaps = ({ missing = [], hooks, next_cursor }) => missing.filter(({ to }) => !next_cursor || to >= (hooks.at(-1)?.received_at ?? 0));
 
-/** Names the peers whose hooks the page lacks. @param {HistoryPage} found @param {Query} selection */
+/** Names the peers whose hooks the page lacks. @param {FoundHooks} found @param {Query} selection */
 function otherNodes({ fleet }, { filter, text }) {
   const elsewhere = Object.entries(fleet?.elsewhere ?? {});
   const inherited = filter || text ? [] : fleet?.inherited ?? [];
@@ -173,7 +172,7 @@ function otherNodes({ fleet }, { filter, text }) {
     inherited.length > 0 && `For those of ${inherited.join(', ')}, search for an id or a text, or run ankusa ctl search.`]);
 }
 
-/** Explains a page without hooks. @param {HistoryPage} found @param {Query} selection @param {boolean} isFirst */
+/** Explains a page without hooks. @param {FoundHooks} found @param {Query} selection @param {boolean} isFirst */
 function nothing({ next_cursor, unreadable, missing }, selection, isFirst) {
   if (next_cursor) return empty('No match yet', 'The search has not reached the oldest hook. Continue it, or narrow the time range.');
   if (unreadable.length > 0) return empty('No match among the readable hooks', null);
@@ -210,7 +209,7 @@ function pager({ selection, found }, isFirst) {
     found.next_cursor && h('a', { href: route('hooks', { ...selection, cursor: found.next_cursor }) }, found.hooks.length < PAGE_ROWS ? 'Search older hooks →' : 'Older →')));
 }
 
-/** @param {Page} page @param {HistoryValues | null} values null without history */
+/** @param {Page} page @param {Partial<Api.HistoryValues> | null} values null without history */
 function recent(page, values) {
   /** @type {Field[]} */
   const fields = [

@@ -1,7 +1,7 @@
 // Adds a provider: shows the source that `ankusa init` writes for it, and the command that puts it into the node's file.
 
 import { action } from '../actions.js';
-import { ApiError, change, get } from '../api.js';
+import { ApiError, change, get, getConfig } from '../api.js';
 import { h, patch } from '../dom.js';
 import { card, copyButton, heading, notice, once, problem, route, shellWord } from '../widgets.js';
 import { workbench } from './source.js';
@@ -20,7 +20,7 @@ function steps({ provider, id, worker }, file, { text, instructions, egress }) {
   const add = line('init', '--add', '--provider', id && id !== provider ? `${id}=${provider}` : provider, ...worker ? ['--worker', worker] : []);
   const reload = action({ label: 'Reload', target: 'the configuration', run: async () => {
     await change('POST', 'v1/config/reload');
-    const { sources } = await get('v1/config');
+    const { sources } = await getConfig();
     const loaded = Object.keys(sources).find((own) => own.replace(RANDOM_SUFFIX, '') === (id || provider));
     return loaded ? `The source ${loaded} is loaded` : ['warn', `The file has no source ${id || provider}`, 'Run the command first.'];
   } });
@@ -51,12 +51,13 @@ function providerForm(providers, file, needsWorker) {
   const show = async () => {
     const own = ++latest;
     const choice = /** @type {Choice} */ (Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value).trim()])));
+    /** @type {Partial<Api.ProviderList> & {error?: ApiError}} */
     const found = choice.provider ? await get('v1/providers', choice).catch((error) => ({ error })) : {};
     if (own !== latest) return;
     const { source, error } = found;
     const invalid = source?.exists ? 'id' : error?.body?.field;
     for (const control of form.querySelectorAll('input')) control.ariaInvalid = String(control.name === invalid);
-    patch(errors, invalid && h('p', {}, source ? 'The node already has a source with this name. Choose another name.' : `The ${invalid === 'id' ? 'name' : 'URL'} ${error.message}.`));
+    patch(errors, invalid && h('p', {}, source ? 'The node already has a source with this name. Choose another name.' : `The ${invalid === 'id' ? 'name' : 'URL'} ${error?.message}.`));
     const askForWorker = needsWorker && !choice.worker && notice('plain', "Enter your worker's URL", 'The steps then appear here.');
     patch(result, !invalid && (error ? problem(error) : source && (askForWorker || steps(choice, file, source))));
   };
@@ -73,7 +74,7 @@ function providerForm(providers, file, needsWorker) {
 
 /** @param {Page} page */
 export function newSource({ query }) {
-  const config = get('v1/config').catch(() => null);
+  const config = getConfig().catch(() => null);
   if (query.new === 'runtime') {
     const opened = config.then((own) => (own?.source_store.type === 'static' ? Promise.reject(new ApiError(409, { error: 'source_store_read_only' })) : workbench(null)));
     return [heading('New runtime source', 'It accepts hooks as soon as it is created. Its id is TENANT.NAME.'), once(opened)];
@@ -81,7 +82,7 @@ export function newSource({ query }) {
 
   const runtime = h('span');
   config.then((own) => own?.source_store.type !== 'static' && runtime.append(h('a', { href: route('sources', { new: 'runtime' }) }, 'Create a runtime source instead →')));
-  const hasWorker = get('v1/sinks').then((/** @type {{sinks: Sink[]}} */ { sinks }) => sinks.some(({ type }) => type === 'http'), () => true);
+  const hasWorker = get('v1/sinks').then((/** @type {{sinks: Api.SinkStatus[]}} */ { sinks }) => sinks.some(({ type }) => type === 'http'), () => true);
   const form = get('v1/providers').then(async ({ providers, file }) => providerForm(providers, file, await hasWorker));
   return [heading('New source', 'A source receives the hooks of one provider.', runtime), once(form)];
 }

@@ -13,17 +13,17 @@ const NODES_SHOWN = 10;
 /** The periods of the charts, and their hours. @type {[string, number][]} */
 const PERIODS = [['Hour', 1], ['Day', 24], ['Week', 168]];
 
-/** @param {'acks' | 'delivered' | 'failed'} name @returns {(interval: Interval) => number} */
+/** @param {'acks' | 'delivered' | 'failed'} name @returns {(interval: Api.TrafficInterval) => number} */
 const perSecond = (name) => (own) => (1000 * own[name]) / Math.max(1000, own.to - own.from);
 
-/** Lists the nodes of the fleet, those with problems first. @param {FleetNode[]} all @param {Page} page @param {() => void} after */
+/** Lists the nodes of the fleet, those with problems first. @param {Api.NodeReport[]} all @param {Page} page @param {() => void} after */
 function nodes(all, { kept }, after) {
   const states = [...new Set(all.map((own) => own.state))].map((state) => `${all.filter((own) => own.state === state).length} ${state}`);
   const onclick = () => {
     kept.allNodes = !kept.allNodes;
     after();
   };
-  const incident = (/** @type {Incident} */ { severity, title }) =>
+  const incident = (/** @type {Api.Incident} */ { severity, title }) =>
     h('div.wrap', {}, h(`span.badge.${severity === 'critical' ? 'bad' : 'warn'}`, {}, severity), ' ', prose(title));
   return card([`Nodes: ${states.join(', ')}`, all.length > NODES_SHOWN && h('span.actions', {}, h('button', { onclick }, kept.allNodes ? 'Show fewer' : `Show all ${all.length}`))],
     table(kept.allNodes ? all : all.slice(0, NODES_SHOWN), [
@@ -39,12 +39,12 @@ function nodes(all, { kept }, after) {
 
 /**
  * Shows one entry for each incident.
- * @param {Page} page @param {Incident[]} incidents @param {{incidents: Incident[], items: Attention[], fleet?: {nodes: FleetNode[]}} | null} list the node's response
+ * @param {Page} page @param {Api.Incident[]} incidents @param {{incidents: Api.Incident[], items: Api.AttentionItem[], fleet?: {nodes: Api.NodeReport[]}} | null} list the node's response
  * @param {string[]} reasons the reasons that some checks did not run @param {() => void} after
  */
 function attention(page, incidents, list, reasons, after) {
   const unchecked = reasons.filter((reason) => !incidents.some(({ effects }) => effects.join().includes(reason)));
-  const isLocal = (/** @type {Incident} */ { thing }) => !list?.fleet
+  const isLocal = (/** @type {Api.Incident} */ { thing }) => !list?.fleet
     || (list.incidents.some((own) => own.thing === thing) && !list.fleet.nodes.some((node) => !node.is_self && node.incidents.some((own) => own.thing === thing)));
   return h('ul.attention', { 'aria-label': 'Needs attention' }, incidents.map((own) => incidentEntry(page, own, list?.items ?? [], isLocal(own), after)),
     unchecked.length > 0 && h('li', {}, notice('plain', 'Some checks did not run', unchecked.join(' · '))),
@@ -54,17 +54,17 @@ function attention(page, incidents, list, reasons, after) {
 /**
  * Returns an incident if the node is not ready, for use when the node's list cannot be read.
  * @param {{status: string, reasons?: Record<string, string>, startup?: {phase: string}, advice?: string}} ready
- * @returns {Incident[]}
+ * @returns {Api.Incident[]}
  */
 function notReady({ status, reasons = {}, startup, advice }) {
   const isReady = status === 'ready';
   if (isReady && reasons.intake !== 'writes_failing') return [];
   const detail = [!isReady && status, startup?.phase, ...Object.entries(reasons).map(([check, why]) => `${check}: ${words(why)}`), advice];
   const title = status === 'draining' ? 'The node is stopping' : 'The node is not accepting hooks';
-  return [{ severity: 'critical', title, effects: [detail.filter(Boolean).join('; ')], next: '', view: null, items: [], dismiss: [] }];
+  return [{ severity: 'critical', thing: 'node', title, effects: [detail.filter(Boolean).join('; ')], next: '', view: null, items: [], dismiss: [] }];
 }
 
-/** @param {string | null} metrics @param {Queue | null} queue */
+/** @param {string | null} metrics @param {Api.NodeQueue | null} queue */
 function disk(metrics, queue) {
   const [free, total] = ['free', 'total'].map((name) => Number(metrics?.match(`\nankusa_disk_${name}_bytes.* (\\S+)`)?.[1]));
   if (Number.isNaN(free) || !total) return stat('Disk', '–', UNKNOWN);
@@ -73,7 +73,7 @@ function disk(metrics, queue) {
     `of ${bytes(total)}`, queue && `; the store uses ${bytes(queue.disk_bytes)}`]);
 }
 
-/** @param {Queue | null} queue */
+/** @param {Api.NodeQueue | null} queue */
 function unfinished(queue) {
   if (!queue) return [stat('Waiting', '–', UNKNOWN), stat('Failed', '–', UNKNOWN)];
   const { pending, scheduled, inflight, dead } = queue.queue;
@@ -82,7 +82,7 @@ function unfinished(queue) {
     stat('Failed', count(dead, 'dead letter'), h('a', { href: route('dead-letters') }, 'No longer retried'))];
 }
 
-/** @param {Archive | null} archive */
+/** @param {Api.ArchiveStatus | null} archive */
 function archiveLag(archive) {
   if (!archive) return stat('Archive lag', '–', UNKNOWN);
   if (!archive.enabled) return stat('Archive lag', 'Off', 'The node does not run the role storage');
@@ -90,19 +90,19 @@ function archiveLag(archive) {
     archive.trimmed?.message ?? `${count(archive.pending, 'hook')} to archive`);
 }
 
-/** @param {Backup | null} backup */
+/** @param {Api.BackupOverview | null} backup */
 function backupAge(backup) {
   if (!backup) return stat('Backup age', '–', UNKNOWN);
   if (!backup.enabled) return stat('Backup age', 'Off', 'Set backup.enabled to survive the loss of this host');
   return stat('Backup age', duration(backup.age_ms), `In ${backup.targets.join(' and ')}`);
 }
 
-/** @param {Interval[]} intervals */
+/** @param {Api.TrafficInterval[]} intervals */
 const rates = (intervals) => [
   chart('Hooks per second', intervals, number, [[perSecond('acks'), 'accepted']]),
   chart('Delivery attempts per second', intervals, number, [[perSecond('delivered'), 'succeeded'], [perSecond('failed'), 'failed']], 'outcomes')];
 
-/** @param {Hour[]} hours */
+/** @param {Api.TrafficHour[]} hours */
 const counts = (hours) => [
   bars('Hooks', hours, [['acks', 'accepted'], ['quarantined', 'quarantined'], ['refused', 'refused'], ['no_source', 'to no source']]),
   bars('Delivery attempts', hours, [['delivered', 'succeeded'], ['failed', 'failed']], 'outcomes')];
@@ -125,7 +125,7 @@ export function overview(page, isDirect) {
       read(send('GET', 'metrics').then((response) => response.text())),
       ...['attention', 'backup', 'traffic', 'traffic/hours'].map((name) => read(get(`v1/${name}`)))]);
     const [intervals, period] = [traffic?.intervals ?? [], page.kept.period ?? 24];
-    /** @type {Hour[] | undefined} */
+    /** @type {Api.TrafficHour[] | undefined} */
     const hours = period > 1 ? week?.hours.slice(-period) : undefined;
     for (const reason of [...list?.unchecked ?? [], ...list?.fleet?.unchecked ?? []]) unchecked.add(reason);
     return [
@@ -146,7 +146,7 @@ export function overview(page, isDirect) {
 /** @param {Page} page @param {boolean} isDirect */
 export function performance(page, isDirect) {
   const view = region(page, async () => {
-    /** @type {[{intervals: Interval[]}, Archive | null]} */
+    /** @type {[{intervals: Api.TrafficInterval[]}, Api.ArchiveStatus | null]} */
     const [{ intervals }, archive] = await Promise.all([get('v1/traffic'), get('v1/archive').catch(() => null)]);
     return h('div.grid.wide.charts', {},
       chart('Ack latency', intervals, duration, [[(own) => own.p50_ms, 'p50'], [(own) => own.p99_ms, 'p99']]),

@@ -14,16 +14,16 @@ const EFFECT = "Each hook is verified with its source's current settings. Those 
 /** The length of an IPv6 address. */
 const MAX_ADDRESS_CHARS = 45;
 
-/** Releases one hook through a job, and returns the outcome. @param {Quarantined} row @param {boolean} force */
+/** Releases one hook through a job, and returns the outcome. @param {Api.QuarantineEntry} row @param {boolean} force */
 async function release({ id, received_at: at }, force) {
   // The time spares the job a scan of the entire quarantine.
-  const job = await settled(await change('POST', 'v1/replays', {}, { kind: 'quarantine', id, since: at, until: at, force }));
+  const job = await settled(/** @type {Api.Replay} */ (await change('POST', 'v1/replays', {}, { kind: 'quarantine', id, since: at, until: at, force })));
   if (job.state !== 'done') return `left to a job that is ${job.state}`;
   const [skipped] = Object.entries(job.skipped_by).find(([, n]) => n) ?? ['not found'];
   return job.moved ? 'released' : `not released (${words(skipped)})`;
 }
 
-/** The address that the nearest proxy reports, and the program that the sender names. @param {Quarantined} row */
+/** The address that the nearest proxy reports, and the program that the sender names. @param {Api.QuarantineEntry} row */
 const sender = ({ forwarded_for, user_agent }) => h('span', { title: 'From the headers X-Forwarded-For and User-Agent, which a sender can forge' },
   forwarded_for && h('span.id', {}, forwarded_for.split(',').at(-1)?.trim().slice(0, MAX_ADDRESS_CHARS)), ' ', h('span.muted.agent', {}, user_agent?.replace(/ \(\+http.*/, '') ?? (!forwarded_for && 'unknown')));
 
@@ -31,7 +31,7 @@ const sender = ({ forwarded_for, user_agent }) => h('span', { title: 'From the h
 export function quarantine(page, isDirect) {
   const filter = filterOf(page, FIELDS);
   const [text, partial] = [described(filter), h('div.stack')];
-  /** @type {import('../triage.js').Bulk<Quarantined>[]} */
+  /** @type {import('../triage.js').Bulk<Api.QuarantineEntry>[]} */
   const releases = [
     { label: 'Force release', effect: 'Verification is skipped. Anyone can put a hook into the quarantine, so read the bodies first. A sink with as_provider signs only those that verify.', style: 'danger', success: 'released', each: (row) => release(row, true) },
     { label: 'Release', effect: EFFECT, style: 'primary', success: 'released', each: (row) => release(row, false),
@@ -41,7 +41,6 @@ export function quarantine(page, isDirect) {
   const view = triage(page, {
     noun: 'quarantined hook',
     load: async () => {
-      /** @type {{entries: Quarantined[], stopped_at?: number}} */
       const { entries, stopped_at } = await get('v1/quarantine', { ...filter, limit: LOADED });
       patch(partial, stopped_at && notice('warn', 'Older hooks were not searched', ['The search stopped at ', time(stopped_at), '.'],
         h('a', { href: route('quarantine', { ...filter, until: stopped_at }) }, 'Search older hooks →')));

@@ -14,23 +14,23 @@ const TROUBLE = ['failing', 'late', 'stalled', 'unpolled', 'unknown', 'impaired'
 /** @type {Field[]} */
 const FIELDS = [['source_id', 'Source', 'any'], ['tenant_id', 'Tenant', 'any']];
 
-/** @param {Sink} sink */
+/** @param {Api.SinkStatus} sink */
 export const needsAttention = ({ state, dead }) => TROUBLE.includes(state) || Boolean(dead);
 
-/** @param {Sink[]} all */
+/** @param {Api.SinkStatus[]} all */
 function worstFirst(all) {
-  const rank = (/** @type {Sink} */ { state }) => (TROUBLE.includes(state) ? TROUBLE.indexOf(state) : TROUBLE.length);
+  const rank = (/** @type {Api.SinkStatus} */ { state }) => (TROUBLE.includes(state) ? TROUBLE.indexOf(state) : TROUBLE.length);
   // A backlog that comes and goes would move the rows under the pointer.
-  const backlog = (/** @type {Sink} */ own) => (Number(own.oldest_age_ms) >= LASTING_MS ? Number(own.backlog) : 0);
-  const failed = (/** @type {Sink} */ { recent }) => (recent ? 1 - recent.succeeded / recent.attempts : 0);
+  const backlog = (/** @type {Api.SinkStatus} */ own) => (Number(own.oldest_age_ms) >= LASTING_MS ? Number(own.backlog) : 0);
+  const failed = (/** @type {Api.SinkStatus} */ { recent }) => (recent ? 1 - recent.succeeded / recent.attempts : 0);
   return all.toSorted((a, b) => rank(a) - rank(b) || Number(b.dead) - Number(a.dead) || failed(b) - failed(a) || backlog(b) - backlog(a));
 }
 
-/** Links to a sink's hooks. A node in direct mode stores none, so there it links to the source. @param {Sink} sink @param {boolean} isDirect */
+/** Links to a sink's hooks. A node in direct mode stores none, so there it links to the source. @param {Api.SinkStatus} sink @param {boolean} isDirect */
 export const sinkLink = ({ source_id, sink }, isDirect) =>
   h('a.main', { href: isDirect ? route(`sources/${encodeURIComponent(source_id)}`) : route('hooks', { source_id, sink }) }, sink);
 
-/** @param {Page} page @param {Sink} own @param {() => void} after */
+/** @param {Page} page @param {Api.SinkStatus} own @param {() => void} after */
 export function controls(page, { source_id, sink, state, backlog }, after) {
   const [query, target] = [{ source_id, sink }, `${source_id} → ${sink}`];
   return state !== 'disabled' && h('div.actions', {},
@@ -41,13 +41,13 @@ export function controls(page, { source_id, sink, state, backlog }, after) {
         question: [`Pause ${target}?`, 'The node still accepts hooks, and stores them until you resume. A pause survives restarts.'] }));
 }
 
-/** Rounds down, so that one failure never reads as 100%. @param {Sink} sink */
+/** Rounds down, so that one failure never reads as 100%. @param {Api.SinkStatus} sink */
 const success = ({ recent }) => (recent
   ? [h(`div.rate.${recent.succeeded < 0.9 * recent.attempts ? 'bad' : recent.succeeded < recent.attempts ? 'warn' : 'good'}`, {}, `${Math.floor((100 * recent.succeeded) / recent.attempts)}%`), h('div.muted', {}, `of ${recent.attempts}`)] : '–');
 
-/** @param {Page} page @param {Sink[]} rows @param {boolean} isDirect @param {(sink: Sink) => boolean} isMarked @param {() => void} after runs after each button */
+/** @param {Page} page @param {Api.SinkStatus[]} rows @param {boolean} isDirect @param {(sink: Api.SinkStatus) => boolean} isMarked @param {() => void} after runs after each button */
 function sinkTable(page, rows, isDirect, isMarked, after) {
-  /** @type {[Child, (own: Sink) => Child][]} */
+  /** @type {[Child, (own: Api.SinkStatus) => Child][]} */
   const buttons = isDirect ? [] : [['', (own) => controls(page, own, after)]];
   return h('div.sinks', {}, table(rows, [
     ['Sink', (own) => [h('a', { href: route(`sources/${encodeURIComponent(own.source_id)}`) }, own.source_id), h('span.muted', {}, ' → '), sinkLink(own, isDirect)]],
@@ -66,7 +66,7 @@ function sinkTable(page, rows, isDirect, isMarked, after) {
 
 /** `review` in the address is a kind of attention item. Its sinks are marked. @param {Page} page @param {boolean} isDirect */
 export function sinks(page, isDirect) {
-  const isMarked = (/** @type {Sink} */ own) => own.attention.includes(page.query.review);
+  const isMarked = (/** @type {Api.SinkStatus} */ own) => own.attention.includes(page.query.review);
   /** @type {ReturnType<typeof region>} */
   const view = region(page, async () => {
     const all = worstFirst((await get('v1/sinks', filterOf(page, FIELDS))).sinks);

@@ -16,14 +16,14 @@ const EXAMPLE = { provider: 'github', verify: { secret: '' }, sinks: [{ name: 'w
 /** @param {string} tenant @param {string[]} name */
 const pathOf = (tenant, ...name) => ['v1', 'tenants', tenant, 'sources', ...name].map(encodeURIComponent).join('/');
 
-/** Reads a source. Only the id of a runtime source contains its tenant. @param {string} id @returns {Promise<Source>} */
+/** Reads a source. Only the id of a runtime source contains its tenant. @param {string} id @returns {Promise<Api.Source>} */
 export async function load(id) {
   const [tenant, name] = id.includes('.') ? id.split(/\.(.*)/)
     : [await get('v1/source-health', { source_id: id }).then(({ sources }) => sources[0].tenant_id, () => 'default'), id];
   return parseExact(await (await send('GET', pathOf(tenant, name))).text());
 }
 
-/** Returns the settings, with the sinks last. @param {Source} source @returns {Definition} */
+/** Returns the settings, with the sinks last. @param {Api.Source} source @returns {Definition} */
 export const definitionOf = ({ sinks, ...rest }) => ({ ...Object.fromEntries(Object.entries(rest).filter(([key]) => !SHOWN_ONLY.includes(key))), sinks });
 
 /** The inputs for the tenant and the name of a new source. */
@@ -34,7 +34,7 @@ function naming() {
   return { tenant, name, errors, element: h('div', {}, h('div.filters', {}, h('label', {}, 'Tenant', tenant), h('label', {}, 'Name', name)), errors) };
 }
 
-/** @param {unknown} error @param {Source | null} stored */
+/** @param {unknown} error @param {Api.Source | null} stored */
 function rejection(error, stored) {
   const [title, advice] = explain(error);
   const isStale = stored && error instanceof ApiError && error.status === 412;
@@ -42,7 +42,7 @@ function rejection(error, stored) {
     h('p', {}, isStale ? `Nothing was saved. Copy your edits, press Cancel to load revision ${error.body.revision}, and apply them again.` : advice)));
 }
 
-/** Replaces a source. An ambiguous change of its sinks needs a confirmation. @param {Source} stored @param {Definition} definition */
+/** Replaces a source. An ambiguous change of its sinks needs a confirmation. @param {Api.Source} stored @param {Definition} definition */
 async function replace(stored, definition) {
   const init = { body: JSON.stringify(definition), headers: { 'if-match': `"${pretty(stored.revision)}"` } };
   const put = (query = {}) => send('PUT', pathOf(stored.tenant, stored.name), query, init);
@@ -56,7 +56,7 @@ async function replace(stored, definition) {
 /**
  * The form for a stored source, or for a new one. The node keeps each secret that is still redacted, and rejects a
  * redaction that it cannot match. `If-Match` makes it reject the change if the source is no longer the one that was loaded.
- * @param {Source | null} stored @param {ReturnType<typeof trial>} tried
+ * @param {Api.Source | null} stored @param {ReturnType<typeof trial>} tried
  */
 function form(stored, tried) {
   const isConfigured = stored !== null && stored.origin !== 'api';
@@ -97,7 +97,7 @@ function form(stored, tried) {
   };
 }
 
-/** The settings next to the trial. @param {Source | null} stored null for a new source @param {string} [hookId] opens the editor, and tries this hook */
+/** The settings next to the trial. @param {Api.Source | null} stored null for a new source @param {string} [hookId] opens the editor, and tries this hook */
 export function workbench(stored, hookId) {
   const definition = stored && definitionOf(stored);
   /** @type {ReturnType<typeof form> | undefined} */
@@ -123,7 +123,7 @@ export function workbench(stored, hookId) {
   return h('div.grid.wide.workbench', {}, settings, tried.element);
 }
 
-/** The refused hooks that have not come again. @param {Owed[]} owed */
+/** The refused hooks that have not come again. @param {Api.OwedHooks[]} owed */
 function toResend(owed) {
   const ids = owed.flatMap((own) => own.event_id ?? []).map(eventId);
   return card(['Refused hooks that are still missing', ids.length > 1 && h('span.actions.muted', {}, copyable(ids.join('\n'), 'All event ids', 'all event ids'))],
@@ -137,7 +137,7 @@ function toResend(owed) {
 
 /** The source's hooks to resend, and its latest rejected requests. Its card reports an error. @param {Page} page */
 const rejected = (page) => region(page, async () => {
-  /** @type {{rejections?: Rejection[], owed?: Owed[]}} */
+  /** @type {Partial<Api.SourceHealthList>} */
   const { rejections = [], owed = [] } = await get('v1/source-health', { source_id: page.id }).catch(() => ({}));
   return [owed.length > 0 && toResend(owed), rejections.length > 0 && card('Latest rejected requests', h('div.rejections', { tabindex: 0 }, table(rejections, [
     ['Time', (own) => time(own.at)],

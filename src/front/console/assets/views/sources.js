@@ -1,7 +1,7 @@
 // Each source with its URL and its health, and the filters and the health of its sinks.
 
 import { action } from '../actions.js';
-import { change, get } from '../api.js';
+import { change, get, getConfig } from '../api.js';
 import { h } from '../dom.js';
 import { count, duration, number, words } from '../format.js';
 import { badge, card, empty, failure, filterOf, filteredHeading, filters, go, region, route, table, time } from '../widgets.js';
@@ -12,7 +12,7 @@ const HEALTHY = ['ok', 'idle', 'disabled'];
 /** @type {Parameters<typeof filters>[2]} */
 const FIELDS = [['source_id', 'Source', 'any'], ['tenant_id', 'Tenant', 'any']];
 
-/** The results of a source's requests since the node started. @param {SourceHealth} health */
+/** The results of a source's requests since the node started. @param {Api.SourceHealth} health */
 function results({ source_id, accepted, duplicate, rejected, quarantined, owed, last_accepted_at, expect_every_ms, last_rejection: last, filters: counts, secrets = [] }) {
   /** @type {[string, Child][]} */
   const figures = [
@@ -29,7 +29,7 @@ function results({ source_id, accepted, duplicate, rejected, quarantined, owed, 
   return h('dl.results', {}, figures.map(([name, value]) => value !== null && h('div', {}, h('dt', {}, name), h('dd', {}, value))));
 }
 
-/** The state of a source's catch-up with GitHub. @param {CatchUp} own @param {() => void} after */
+/** The state of a source's catch-up with GitHub. @param {Api.CatchUpStatus} own @param {() => void} after */
 function catchUp({ source_id, state, listed_at, missing, requested, abandoned, error }, after) {
   const run = async () => `${count((await change('POST', 'v1/catch-up', { source_id })).total, 'hook')} missing`;
   const isIdle = ['disabled', 'other_node'].includes(state);
@@ -42,12 +42,12 @@ function catchUp({ source_id, state, listed_at, missing, requested, abandoned, e
     !isIdle && h('div.actions', {}, action({ label: 'Catch up now', target: source_id, after, run }))];
 }
 
-/** A sink's filter, and the number of hooks that it selected. @param {Sink} sink @param {unknown} filter */
+/** A sink's filter, and the number of hooks that it selected. @param {Api.SinkStatus} sink @param {unknown} filter */
 const selection = ({ selected }, filter) => selected !== null && [
   h('div.muted', {}, `${count(selected, 'hook')} selected`),
   filter !== undefined && filter !== null && h('samp', { title: 'The filter' }, JSON.stringify(filter))];
 
-/** The consumers of a pull sink. @param {Sink} sink */
+/** The consumers of a pull sink. @param {Api.SinkStatus} sink */
 const consumers = ({ pull }) => pull && [
   h('div.muted', {}, pull.waiting_requests > 0 ? `${count(pull.waiting_requests, 'poll')} waiting`
     : pull.last_poll_at === null ? 'not polled yet' : ['polled ', time(pull.last_poll_at)]),
@@ -55,7 +55,7 @@ const consumers = ({ pull }) => pull && [
 
 /** Returns the ingest port's origin, assuming that it has the console's host name. Without `config:read`, it is empty. */
 async function ingestOrigin() {
-  const config = await get('v1/config').catch(() => null);
+  const config = await getConfig().catch(() => null);
   return config ? `${config.http.tls?.cert_file ? 'https' : 'http'}://${location.hostname}:${config.http.port}` : '';
 }
 
@@ -65,21 +65,21 @@ export const sourceRoute = (id) => route(`sources/${encodeURIComponent(id)}`);
 /** A card for each source that matches `query`. @param {Page} page @param {Query} query @param {boolean} isDirect */
 export function sourceCards(page, query, isDirect) {
   const origin = ingestOrigin();
-  /** The sources of each tenant, read once. Without `sources:read`, there are none. @type {Map<string, Promise<Source[]>>} */
+  /** The sources of each tenant, read once. Without `sources:read`, there are none. @type {Map<string, Promise<Api.Source[]>>} */
   const tenants = new Map();
-  /** @param {Sink | SourceHealth} owner */
+  /** @param {Api.SinkStatus | Api.SourceHealth} owner */
   const sourceOf = async ({ tenant_id: tenant, source_id }) => {
     if (!tenants.has(tenant)) tenants.set(tenant, get(`v1/tenants/${encodeURIComponent(tenant)}/sources`).then(({ entries }) => entries, () => []));
     return (await tenants.get(tenant))?.find((source) => source.source_id === source_id);
   };
-  /** @param {Query} query @returns {Promise<SourceHealth[]>} */
+  /** @param {Query} query @returns {Promise<Api.SourceHealth[]>} */
   const healthOf = async (query) => (await get('v1/source-health', query)).sources;
-  /** @param {[string, Sink[]]} entry @param {SourceHealth} [listed] @param {CatchUp} [catching] @returns {Promise<Child>} */
+  /** @param {[string, Api.SinkStatus[]]} entry @param {Api.SourceHealth} [listed] @param {Api.CatchUpStatus} [catching] @returns {Promise<Child>} */
   const section = async ([id, sinks], listed, catching) => {
     const health = listed ?? (await healthOf({ source_id: id }))[0];
     const source = await sourceOf(sinks[0] ?? health);
     return h('section.card.source', {},
-      h('h2', {}, page.id ? id : h('a', { href: sourceRoute(id) }, id), health && !(health.state === 'ok' && sinks.some(needsAttention)) && badge(health.state), source && badge('', `verify: ${words(source.verify.type)}`),
+      h('h2', {}, page.id ? id : h('a', { href: sourceRoute(id) }, id), health && !(health.state === 'ok' && sinks.some(needsAttention)) && badge(health.state), source && badge('', `verify: ${words(source.verify.type ?? 'none')}`),
         source && h('span.mono.muted.wrap', {}, await origin, source.ingest_path)),
       health && results(health),
       catching && catchUp(catching, view.refresh),
@@ -96,7 +96,7 @@ export function sourceCards(page, query, isDirect) {
       ]));
   };
   const view = region(page, async () => {
-    /** @type {[{sinks: Sink[]}, SourceHealth[], {sources: CatchUp[]}]} */
+    /** @type {[{sinks: Api.SinkStatus[]}, Api.SourceHealth[], {sources: Api.CatchUpStatus[]}]} */
     const [{ sinks }, listed, catching] = await Promise.all([get('v1/sinks', query), healthOf({ ...query, limit: 1000 }), get('v1/catch-up')]);
     const health = new Map(listed.map((own) => [own.source_id, own]));
     const sinksBySource = Map.groupBy(sinks, (own) => own.source_id);
@@ -104,7 +104,7 @@ export function sourceCards(page, query, isDirect) {
     if (sinksBySource.size === 0) return card(null, empty('No sources', 'Choose New source to add a provider.'));
     // Failing sources come first only if some would be hidden, so that rows do not move under the pointer.
     const groups = [...sinksBySource];
-    const isFailing = (/** @type {[string, Sink[]]} */ [id, own]) => Number([health.get(id)?.state ?? 'ok', ...own.map(({ state }) => state)]
+    const isFailing = (/** @type {[string, Api.SinkStatus[]]} */ [id, own]) => Number([health.get(id)?.state ?? 'ok', ...own.map(({ state }) => state)]
       .some((state) => !HEALTHY.includes(state)));
     if (groups.length > SHOWN) groups.sort((a, b) => isFailing(b) - isFailing(a));
     return [await Promise.all(groups.slice(0, SHOWN).map((group) => section(group, health.get(group[0]), catching.sources.find((own) => own.source_id === group[0])))),

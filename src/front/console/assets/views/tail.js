@@ -11,18 +11,18 @@ const RECONNECT_MS = 2000;
 /** @type {Parameters<typeof filters>[2]} */
 const FIELDS = [['source_id', 'Source', 'any'], ['event', 'Event', ['accepted', 'duplicate', 'quarantined', 'rejected', 'delivered', 'failed', 'dead']]];
 
-/** The provider's type and id of the event. @param {TailEvent} event */
+/** The provider's type and id of the event. @param {Api.TailEvent} event */
 const providerEvent = ({ event_type, event_id }) => [event_type && h('div', {}, event_type),
   event_id && copyable(event_id, h('span.mono.muted.clipped', { title: event_id }, event_id))];
 
-/** The handler's status and time. Only an HTTP response has a status. @param {TailEvent} event */
+/** The handler's status and time. Only an HTTP response has a status. @param {Api.TailEvent} event */
 const response = ({ status, duration_ms }) => duration_ms !== undefined && h('div', {}, `${status ?? ''} in ${duration(duration_ms)}`.trim());
 
 /** @param {Page} page */
 export function liveTail(page) {
   const { source_id, event: wanted } = filterOf(page, FIELDS);
   const [controls, content] = [h('div.actions'), h('div.stack.tail')];
-  /** @type {TailEvent[]} */
+  /** @type {Api.TailEvent[]} */
   let events = [];
   /** @type {unknown} */
   let error = null;

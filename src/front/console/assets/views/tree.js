@@ -5,7 +5,7 @@ import { h } from '../dom.js';
 import { count, duration } from '../format.js';
 import { badge, card, heading, region } from '../widgets.js';
 
-/** @param {TreeChild[]} children @param {string} parent @returns {Child} */
+/** @param {Api.TreeChild[]} children @param {string} parent @returns {Child} */
 function branch(children, parent) {
   const own = children.filter((child) => child.parent === parent);
   return own.length > 0 && h('ul', {}, own.map(({ id, strategy, state, for_ms, restarts, last_failure }) => h('li', {},
