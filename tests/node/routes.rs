@@ -235,7 +235,12 @@ async fn what_cannot_be_is_refused_with_its_field_and_changes_nothing() {
             invalid("invalid_route", "methods", "must have 1 to 16 methods"),
         ),
         ("PATCH", "/admin/routes/z", json!({}), (404, json!({"error": "not_found"}))),
-        ("DELETE", "/admin/routes/a%2Fb%20c%25", json!({}), (404, json!({"error": "not_found"}))),
+        (
+            "DELETE",
+            "/admin/routes/a",
+            json!({}),
+            (400, json!({"error": "invalid_query", "field": "body"})),
+        ),
         (
             "PUT",
             "/admin/ip-rules",
@@ -258,6 +263,8 @@ async fn what_cannot_be_is_refused_with_its_field_and_changes_nothing() {
     ] {
         assert_eq!(tell(&node, method, target, &body).await, answer, "{method} {target} {body}");
     }
+    let unknown = ask(&node, "DELETE", "/admin/routes/a%2Fb%20c%25", &[], "").await;
+    assert_eq!(said(&unknown), (404, json!({"error": "not_found"})));
     for (query, field) in [
         ("limit=0", "limit"),
         ("limit=201", "limit"),

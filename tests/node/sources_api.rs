@@ -155,8 +155,7 @@ async fn everything_that_cannot_be_done_is_refused_as_documented() {
     let name = invalid("name: must be 1 to 64 of A-Z a-z 0-9 _ -");
     for target in ["a.b", "a%2Fb", "%FF", &"n".repeat(65)] {
         let refused = ask(&node, "GET", &format!("{SOURCES}/{target}"), &[], "").await;
-        let expected = if target == "%FF" { error(400, "invalid_tenant") } else { name.clone() };
-        assert_eq!(said(&refused), expected, "{target}");
+        assert_eq!(said(&refused), name, "{target}");
     }
     let missing = error(404, "source_not_found");
     assert_eq!(said(&ask(&node, "GET", ONE, &[], "").await), missing);
@@ -230,7 +229,8 @@ async fn everything_that_cannot_be_done_is_refused_as_documented() {
         let refused = ask(&node, "DELETE", ONE, &[("if-match", etag)], "").await;
         assert_eq!(said(&refused), (400, header.clone()), "{etag}");
     }
-    let field = json!({"error": "invalid_filter", "field": "deliveries"});
+    let message = "unknown variant `keep`, expected `dead_letter`";
+    let field = json!({"error": "invalid_filter", "field": "deliveries", "message": message});
     let refused = ask(&node, "DELETE", &format!("{ONE}?deliveries=keep"), &[], "").await;
     assert_eq!(said(&refused), (400, field));
     assert_eq!(ask(&node, "DELETE", ONE, &[("if-match", "*")], "").await.status, 204);
