@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ankusa_actors::history::parse_statuses;
 use ankusa_actors::model::replay::JobRequest;
-use ankusa_actors::ports::{Clock, Delivery};
+use ankusa_actors::ports::{AttemptTerms, Attempted, Clock, Delivery};
 use async_trait::async_trait;
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::strategy::ValueTree;
@@ -16,7 +16,7 @@ use crate::common::seeds;
 
 const SINKS: [&str; 2] = ["billing", "audit"];
 
-/// The delay of a retry, and the duration of a first attempt that stays pending. No test lasts that long.
+/// The duration of a first attempt that stays pending. No test lasts that long.
 const LONG: Duration = Duration::from_secs(240);
 
 struct NamedSink(&'static str, SimSink);
@@ -37,6 +37,12 @@ impl Sink for NamedSink {
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome {
         self.1.deliver(delivery).await
+    }
+
+    async fn attempt(&self, delivery: &Delivery, _: AttemptTerms<'_>) -> Attempted {
+        let mut attempted = Attempted::from((self.deliver(delivery).await, None));
+        attempted.status = matches!(attempted.outcome, Outcome::RetryAfter { .. }).then_some(500);
+        attempted
     }
 }
 
@@ -128,6 +134,8 @@ impl TwoSinks {
         let filtered = Source { answers: filtering(&filters, "archive"), ..source("src") };
 
         let mut rig = Rig::new();
+        // A resend ends the pause after a throttle, which would start the deliveries of other hooks.
+        rig.bench.settings.dispatch.breaker_failures = 0;
         rig.bench.sources = Arc::new([filtered, source("other")].into_iter().collect());
         let (node, admin) = rig.start().await;
         Self { rig, sinks, node, admin }
@@ -139,9 +147,9 @@ impl TwoSinks {
             sink.1.answer_otherwise(match fate {
                 Fate::Delivered | Fate::Pending => Outcome::Ok,
                 Fate::Retrying => {
-                    Outcome::RetryAfter { ms: 240_000, reason: "status 503".to_owned() }
+                    Outcome::RetryAfter { ms: 240_000, reason: "worker answered 500".to_owned() }
                 }
-                Fate::Dead => Outcome::Permanent("status 422".to_owned()),
+                Fate::Dead => Outcome::Permanent("worker answered 422".to_owned()),
             });
         }
     }

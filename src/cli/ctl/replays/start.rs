@@ -35,7 +35,7 @@ use crate::cli::print_error;
 #[derive(Serialize)]
 struct NodePlan {
     matched: Option<u64>,
-    unit: ankusa_actors::model::bulk::Unit,
+    unit: Unit,
     dry_run: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     fleet: Option<CoveredNodes>,
