@@ -115,7 +115,8 @@ impl Bench {
             configured: Arc::clone(&self.sources),
             store: self.stored_sources.clone(),
         };
-        self.builder(engine).start(sources).await.map_err(|error| error.to_string())
+        // An unoptimized build copies this large future into the frame of every caller, which can overflow a test's stack.
+        Box::pin(self.builder(engine).start(sources)).await.map_err(|error| error.to_string())
     }
 
     /// A node on `engine` with this bench's other ports, settings and front.

@@ -201,8 +201,7 @@ impl<'a> Scene<'a> {
 
         match (kind.place, kind.action) {
             (Place::Queue, Action::Retry) => {
-                let source_id = selection.source_id.clone().or(Some("a".to_owned()));
-                let step = RetryStep::of(Selection { source_id, ..selection });
+                let step = RetryStep::of(with_source(selection));
                 let attempts =
                     || self.world.sinks.iter().map(|sink| sink.deliveries().len()).sum::<usize>();
                 let before = attempts();
@@ -241,6 +240,7 @@ impl<'a> Scene<'a> {
             }
             // The count of a release is the dry run of a purge.
             (Place::Quarantine, Action::Release) => {
+                let selection = with_source(selection);
                 let job = request("quarantine", &selection, json!({"force": true}));
                 let step =
                     QuarantinePurgeStep { is_dry_run: true, ..QuarantinePurgeStep::of(selection) };
@@ -292,6 +292,11 @@ async fn receive(world: &World, number: usize, hook: &Hook) {
     millis(50).await;
 }
 
+/// A retry, a forced release and a job that names a sink need a source.
+fn with_source(selection: Selection) -> Selection {
+    Selection { source_id: selection.source_id.or(Some("a".to_owned())), ..selection }
+}
+
 /// The request for a job with this selection.
 fn request(kind: &str, selection: &Selection, mut more: Value) -> Value {
     more["kind"] = json!(kind);
@@ -327,6 +332,7 @@ fn a_job_replays_the_dead_letters_that_a_dry_run_counts() {
         let case = case_of(seed);
         let scene = Scene::build(&case).await;
         let selection = scene.selection(BulkKind::of(Place::DeadLetters, Action::Replay).unwrap());
+        let selection = if selection.has_sinks() { with_source(selection) } else { selection };
         let job = request("dlq", &selection, json!({}));
 
         let step = ReplayStep { is_dry_run: true, ..ReplayStep::of(selection) };
