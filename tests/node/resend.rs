@@ -437,7 +437,7 @@ async fn a_job_replays_each_dead_letter_once_across_a_kill_and_reports_a_pause()
     node.boot().await;
     assert_eq!(ctl(&node, &format!("replays show {job} --watch")).await.code, Some(0));
 
-    let held = ctl(&node, "--json resend --outcome retrying").await;
+    let held = ctl(&node, "--json resend --outcome pending").await;
     assert_eq!(held.code, Some(1));
     assert_eq!(
         serde_json::from_str::<Value>(&held.out).unwrap()["skipped_by"],
