@@ -32,12 +32,17 @@ sources:
     sinks: [{type: log}]
   # schemas/fill.py sends a hook to each of these.
   retrying:
+    tenant: states
     sinks: [{url: "http://127.0.0.1:@CLOSED@/", allow_unsigned: true}]
   dead:
+    tenant: states
     sinks: [{url: "http://127.0.0.1:@CLOSED@/dead", allow_unsigned: true, retry: {max_attempts: 1}}]
   delayed:
+    tenant: states
     sinks: [{type: log, delay_ms: 1h}]
   paused:
+    tenant: states
     sinks: [{type: log}]
   purged:
+    tenant: states
     sinks: [{type: log}]

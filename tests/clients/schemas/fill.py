@@ -33,7 +33,7 @@ def main() -> None:
         call("POST", f"{admin}/v1/sinks/pause?source_id={source}")
 
     ids = {source: call("POST", f"{ingest}/webhooks/{source}", b'{"n": 1}')["id"] for source in OUTCOMES}
-    call("POST", f"{admin}/v1/tenants/default/purge?state=pending&source_id=purged")
+    call("POST", f"{admin}/v1/tenants/states/purge?state=pending&source_id=purged")
     call("POST", f"{ingest}/webhooks/held", b'{"n": 1}')
 
     deadline = time.monotonic() + PATIENCE_S
