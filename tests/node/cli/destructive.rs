@@ -152,6 +152,14 @@ async fn a_token_that_only_reads_gets_dry_runs_which_leave_no_audit_row() {
         );
     }
     assert_eq!(ask("GET", "/v1/audit").await.value(), trail);
+
+    // The error names the lesser of the two scopes.
+    node.configure(json!({"admin": {"tokens": [{"name": "reader", "token": TOKEN, "scopes": ["audit:read"]}]}}));
+    node.stop().await;
+    node.boot().await;
+    let refused =
+        node.admin_with("DELETE", "/v1/dlq?dry_run=true", &[("authorization", &bearer)]).await;
+    assert_eq!(refused.value(), json!({"error": "forbidden", "scope": "dlq:read"}));
 }
 
 #[tokio::test]

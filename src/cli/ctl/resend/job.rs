@@ -7,6 +7,7 @@ use ankusa_actors::api::TimeRange;
 use ankusa_actors::api::history::HookCriteria;
 use ankusa_actors::api::quarantine::{QuarantineFilter, QuarantineQuery};
 use ankusa_actors::api::replays::{CreateReplay, CreateReplayQuery, Replay};
+use ankusa_actors::history::Outcome;
 use ankusa_actors::model::replay::{JobKind, JobRequest, JobStatus, NumberOrText, SkipReason};
 use ankusa_actors::replay::{ResendPlan, StillWaiting};
 use serde::Serialize;
@@ -80,6 +81,29 @@ async fn report_quarantined(node: &NodeClient, criteria: &HookCriteria) {
     }
 }
 
+/// `pending` and `retrying` each select a part of the waiting hooks. Reports the other part, if it will not be delivered soon. Returns
+/// whether a pause holds it.
+async fn report_other_waiting(
+    node: &NodeClient,
+    args: &ResendArgs,
+    criteria: &HookCriteria,
+) -> bool {
+    let other = match criteria.outcome {
+        Some(Outcome::Pending) => Outcome::Retrying,
+        Some(Outcome::Retrying) => Outcome::Pending,
+        Some(_) | None => return false,
+    };
+    let criteria = HookCriteria { outcome: Some(other), ..criteria.clone() };
+    let Ok(waiting) = plan(node, args, &criteria).await else { return false };
+
+    if other == Outcome::Retrying && waiting.matched > 0 {
+        print_error(
+            "note: hooks whose attempts have failed are not pending; --outcome retrying attempts them now",
+        );
+    }
+    waiting.paused
+}
+
 /// Starts the job of a plan. It sends no hook that has arrived since.
 async fn start(
     node: &NodeClient,
@@ -96,11 +120,11 @@ async fn start(
 }
 
 fn question(plan: &ResendPlan) -> ActionPlan {
-    let ResendPlan { retried, replay, copy, repeats, .. } = *plan;
+    let ResendPlan { retry, retried, replay, copy, repeats, .. } = *plan;
     let at_least = if plan.more { "at least " } else { "" };
     let mut action = format!(
         "retry {} now, replay the dead letters of {}, and send copies of {}, out of {at_least}{}",
-        waiting_deliveries(retried),
+        waiting_deliveries(retried.max(retry)),
         counted(replay, "hook"),
         counted(copy, "hook"),
         counted(plan.matched, "matching hook")
@@ -185,7 +209,8 @@ pub(super) async fn run(
     if !args.skipped {
         report_quarantined(node, criteria).await;
     }
-    if plan.paused {
+    let is_paused = report_other_waiting(node, args, criteria).await || plan.paused;
+    if is_paused {
         warn_of_pause();
     }
 
@@ -196,7 +221,8 @@ pub(super) async fn run(
         let nothing = "No hook matches, so nothing was sent.\n";
         let printed =
             print_result(&if json { format!("{}\n", json!(plan)) } else { nothing.to_owned() });
-        return Ok(if plan.incomplete || args.id.is_some() { ExitCode::FAILURE } else { printed });
+        let has_failed = plan.incomplete || is_paused || args.id.is_some();
+        return Ok(if has_failed { ExitCode::FAILURE } else { printed });
     }
 
     let started = start(node, args, criteria, &plan).await?;
@@ -209,7 +235,7 @@ pub(super) async fn run(
 
     let has_skipped = SkipReason::ALL.into_iter().any(|reason| job.counts.skipped_for(reason) > 0);
     let is_held =
-        plan.paused || HELD_REASONS.iter().any(|why| job.counts.skipped_by.contains_key(*why));
+        is_paused || HELD_REASONS.iter().any(|why| job.counts.skipped_by.contains_key(*why));
     let is_done = job.state == JobStatus::Done && job.error.is_none();
     Ok(if is_done && !has_skipped && !is_held { printed } else { ExitCode::FAILURE })
 }
