@@ -233,8 +233,7 @@ async fn ready_metrics_and_hooks_can_be_asked() {
     assert_eq!(hooks(&["--after", "18446744073709551615"]).await, (vec![], false));
     for (query, field) in [("after=x", "after"), ("after=-1", "after"), ("limit=many", "limit")] {
         let answer = node.control("GET", &format!("/v1/hooks?{query}")).await.unwrap();
-        let expected = format!(r#"{{"error":"invalid_filter","field":"{field}"}}"#);
-        assert_eq!(answer.sorted(), Answer::json(400, &expected, &[]), "{query}");
+        assert_eq!((answer.status, &answer.value()["field"]), (400, &json!(field)), "{query}");
     }
 }
 

@@ -154,9 +154,17 @@ async fn a_purge_over_the_admin_port_says_what_it_did_and_refuses_what_makes_no_
         ),
         ("a%20b/purge?state=dead", 400, json!({"error": "invalid_tenant"})),
         ("/purge?state=dead", 400, json!({"error": "invalid_tenant"})),
-        ("acme/purge", 400, json!({"error": "invalid_filter", "field": "state"})),
+        (
+            "acme/purge",
+            400,
+            json!({"error": "invalid_filter", "field": "state", "message": "is required"}),
+        ),
         ("acme/purge?state=", 400, json!({"error": "invalid_filter", "field": "state"})),
-        ("acme/purge?state=dead,all", 400, json!({"error": "invalid_filter", "field": "state"})),
+        (
+            "acme/purge?state=dead,all",
+            400,
+            json!({"error": "invalid_filter", "field": "state", "message": "unknown value \"all\""}),
+        ),
         (
             "acme/purge?state=dead&source=x",
             400,
@@ -317,7 +325,7 @@ async fn the_dead_letters_of_a_tenant_are_replayed_through_ctl_and_nobody_elses(
     }
     let body = r#"{"tenant_id": "acme"}"#;
     let misplaced = Client::once(node.admin_port, "POST", "/v1/dlq/replay", &[], body).await;
-    assert_eq!(misplaced.value(), json!({"error": "invalid_filter", "field": "body"}));
+    assert_eq!((misplaced.status, &misplaced.value()["field"]), (400, &json!("body")));
     let told = node.ctl(&["dlq", "replay", "--tenant", "acme", "--json"]).await.value();
     assert_eq!(told["replayed"], json!({"moved": 2, "skipped": 0}));
     until("they are dead again", async || {

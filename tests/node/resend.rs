@@ -443,6 +443,9 @@ async fn a_job_replays_each_dead_letter_once_across_a_kill_and_reports_a_pause()
         serde_json::from_str::<Value>(&held.out).unwrap()["skipped_by"],
         json!({"paused": 40})
     );
+    // The command of the status selects none of them, and must not look like a success.
+    let advised = ctl(&node, "resend --outcome retrying").await;
+    assert!(advised.code == Some(1) && advised.err.contains("a paused sink"), "{advised:?}");
 
     ctl(&node, "sinks resume --source shop").await;
     node.drained().await;

@@ -74,7 +74,7 @@ impl Admin {
             filter,
         );
         let read = scan.read(after.seq, newest.seq).await;
-        let read = read.map_err(|error| ApiError::store_unavailable(error))?;
+        let read = read.map_err(ApiError::store_unavailable)?;
         let scanned = PayloadPage {
             unreadable: read.defect.iter().map(|defect| unread(defect)).collect(),
             scanned_bytes: read.scanned_bytes,

@@ -93,10 +93,10 @@ impl ResendSender<'_> {
             };
         }
 
-        if let ResendAction::Replay { from_sink, dead_at_ms, .. } = action {
-            if let Some(reason) = self.replay(*dead_at_ms, from_sink, sink).await? {
-                *action = ResendAction::Leave(LeaveReason::Skipped(reason));
-            }
+        if let ResendAction::Replay { from_sink, dead_at_ms, .. } = action
+            && let Some(reason) = self.replay(*dead_at_ms, from_sink, sink).await?
+        {
+            *action = ResendAction::Leave(LeaveReason::Skipped(reason));
         }
         Ok(())
     }
