@@ -53,11 +53,6 @@ impl ActionPlan {
 }
 
 impl ConfirmArgs {
-    /// For a verb that has `--dry-run` and never asks.
-    pub(super) const fn unasked(dry_run: bool) -> Self {
-        Self { dry_run, yes: true }
-    }
-
     /// Returns `None` if the verb may proceed, or else its exit code. `plan` runs only if its result will be shown.
     pub(super) async fn check(
         &self,

@@ -51,8 +51,8 @@ pub(super) async fn guard(
     next: Next,
 ) -> Response {
     // Either scope admits a dry run. An error names the one that only reads, so that nobody grants the other for it.
-    let may_change = || authorizer.check(request.headers(), access.scope).is_ok();
-    let of_dry_run = access.scope_of_dry_run(request.uri()).filter(|_| !may_change());
+    let may_change = authorizer.check(request.headers(), access.scope).is_ok();
+    let of_dry_run = access.scope_of_dry_run(request.uri()).filter(|_| !may_change);
     serve(of_dry_run.unwrap_or(access.scope), authorizer, request, next)
         .await
         .unwrap_or_else(|error| error_response(&error))
