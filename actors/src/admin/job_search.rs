@@ -11,10 +11,19 @@ use crate::history::queued::QueuedPage;
 use crate::history::{HistoryEntry, HistoryQuery};
 use crate::model::filter::HookFilter;
 use crate::model::ids::{HookId, Seq};
-use crate::replay::{HookSearch, MatchVisitor};
+use crate::replay::{HookSearch, MatchVisitor, SearchFailed};
 
 /// The most hooks of one page.
 const PAGE_HOOKS: usize = 1_000;
+
+impl From<ApiError> for SearchFailed {
+    fn from(error: ApiError) -> Self {
+        if let ApiError::StoreUnavailable { message } = error {
+            return Self { cause: message };
+        }
+        Self { cause: error.to_string() }
+    }
+}
 
 #[async_trait]
 impl HookSearch for Admin {
@@ -23,7 +32,7 @@ impl HookSearch for Admin {
         query: HistoryQuery,
         filter: Option<HookFilter>,
         visit: &mut MatchVisitor<'_>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, SearchFailed> {
         if filter.is_none() && query.text.is_none() && self.keeps_history() {
             return self.each_in_history(query, visit).await;
         }
@@ -36,28 +45,26 @@ impl HookSearch for Admin {
         query: HistoryQuery,
         seqs: Range<Seq>,
         limit: usize,
-    ) -> Result<QueuedPage, String> {
+    ) -> Result<QueuedPage, SearchFailed> {
         let page =
             self.read_history(move |view, store| view.queued_page(store, &query, seqs, limit));
-        page.await.map_err(|error| error.to_string())
+        Ok(page.await?)
     }
 
-    async fn state_of(&self, hook: &FoundHook) -> Result<HistoryEntry, String> {
-        self.deliveries_now(hook).await.map_err(|error| error.to_string())
+    async fn state_of(&self, hook: &FoundHook) -> Result<HistoryEntry, SearchFailed> {
+        Ok(self.deliveries_now(hook).await?)
     }
 
-    async fn exceeds_deliveries(&self, hook: &FoundHook, known: usize) -> Result<bool, String> {
-        self.has_more_deliveries(hook, known).await.map_err(|error| {
-            if let ApiError::StoreUnavailable { message: cause } = error {
-                cause
-            } else {
-                error.to_string()
-            }
-        })
+    async fn exceeds_deliveries(
+        &self,
+        hook: &FoundHook,
+        known: usize,
+    ) -> Result<bool, SearchFailed> {
+        Ok(self.has_more_deliveries(hook, known).await?)
     }
 
-    async fn current_entry(&self, id: HookId) -> Result<Option<HistoryEntry>, String> {
-        self.history_of(id).await.map_err(|error| error.to_string())
+    async fn current_entry(&self, id: HookId) -> Result<Option<HistoryEntry>, SearchFailed> {
+        Ok(self.history_of(id).await?)
     }
 }
 
@@ -66,12 +73,11 @@ impl Admin {
         &self,
         query: HistoryQuery,
         visit: &mut MatchVisitor<'_>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, SearchFailed> {
         let mut is_complete = true;
         let mut cursor = None;
         let has_inherited = loop {
-            let page = self.history(query.clone(), cursor, PAGE_HOOKS).await;
-            let page = page.map_err(|error| error.to_string())?;
+            let page = self.history(query.clone(), cursor, PAGE_HOOKS).await?;
             is_complete &= page.unreadable.is_empty();
             if page.hooks.into_iter().try_for_each(&mut *visit).is_break() {
                 return Ok(is_complete);
@@ -97,13 +103,12 @@ impl Admin {
         query: HistoryQuery,
         filter: Option<HookFilter>,
         visit: &mut MatchVisitor<'_>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, SearchFailed> {
         let mut is_complete = true;
         let mut cursor = None;
         loop {
             let page =
-                self.search_payloads(query.clone(), filter.clone(), cursor, PAGE_HOOKS).await;
-            let page = page.map_err(|error| error.to_string())?;
+                self.search_payloads(query.clone(), filter.clone(), cursor, PAGE_HOOKS).await?;
             is_complete &= page.unreadable.is_empty() && page.undecided == 0;
             if page.hooks.into_iter().try_for_each(|(entry, _)| visit(entry)).is_break() {
                 return Ok(is_complete);

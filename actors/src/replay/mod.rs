@@ -46,7 +46,7 @@ pub(crate) use resend::{
 pub(crate) use resend::{CheckedRedelivery, HookResend};
 pub use resend::{ResendOptions, ResendPlan, ResendReport, SinkAction, SinkResult, StillWaiting};
 pub(crate) use running::ReplayerState;
-pub(crate) use search::{HookSearch, MatchVisitor, SearchCriteria};
+pub(crate) use search::{HookSearch, MatchVisitor, SearchCriteria, SearchFailed};
 
 use crate::archive::ArchiveHandle;
 use crate::audit::AuditHandle;

@@ -25,7 +25,7 @@ pub(crate) trait HookSearch: Send + Sync {
         query: HistoryQuery,
         filter: Option<HookFilter>,
         visit: &mut MatchVisitor<'_>,
-    ) -> Result<bool, String>;
+    ) -> Result<bool, SearchFailed>;
 
     /// Returns up to `limit` matches that have a waiting delivery or a dead letter, among the hooks with these seqs.
     async fn queued_matches(
@@ -33,16 +33,27 @@ pub(crate) trait HookSearch: Send + Sync {
         query: HistoryQuery,
         seqs: Range<Seq>,
         limit: usize,
-    ) -> Result<QueuedPage, String>;
+    ) -> Result<QueuedPage, SearchFailed>;
 
     /// Returns the current deliveries of a hook, from history or else from the queue.
-    async fn state_of(&self, hook: &FoundHook) -> Result<HistoryEntry, String>;
+    async fn state_of(&self, hook: &FoundHook) -> Result<HistoryEntry, SearchFailed>;
 
     /// Whether a hook has more than `known` deliveries in history. Without history, whether it has an unfinished one.
-    async fn exceeds_deliveries(&self, hook: &FoundHook, known: usize) -> Result<bool, String>;
+    async fn exceeds_deliveries(
+        &self,
+        hook: &FoundHook,
+        known: usize,
+    ) -> Result<bool, SearchFailed>;
 
     /// Returns `None` if history is off, or does not have the hook.
-    async fn current_entry(&self, id: HookId) -> Result<Option<HistoryEntry>, String>;
+    async fn current_entry(&self, id: HookId) -> Result<Option<HistoryEntry>, SearchFailed>;
+}
+
+/// A search could not read the store or the archive. A job shows the cause, and tries again.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}")]
+pub(crate) struct SearchFailed {
+    pub(crate) cause: String,
 }
 
 /// The stored form of a job's search and options, for which the job's filter has no fields.

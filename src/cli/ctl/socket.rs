@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use tokio::net::UnixStream;
 
 use super::super::{ConfigFile, demo, print_error};
+use super::error::{ClientError, CtlError};
 use crate::config::{Config, ConfigErrors, Environment};
 use crate::node::boot::origin::{self, Origin};
 
@@ -18,7 +19,7 @@ use crate::node::boot::origin::{self, Origin};
 ///
 /// If no node runs at that socket, a running `ankusa demo` takes its place. A note then prevents that its health is
 /// taken for that of a stopped node.
-pub(in crate::cli) fn path(file: &ConfigFile) -> Result<PathBuf, String> {
+pub(in crate::cli) fn path(file: &ConfigFile) -> Result<PathBuf, CtlError> {
     let locate = |path: &Path| Config::locate_socket(path, &Environment::of_the_process());
     let exists = |socket: &Result<PathBuf, _>| socket.as_ref().is_ok_and(|path| path.exists());
 
@@ -42,6 +43,7 @@ pub(in crate::cli) fn path(file: &ConfigFile) -> Result<PathBuf, String> {
 
     socket.map_err(|errors| {
         format!("cannot determine the control socket's path; specify it with --socket\n{errors}")
+            .into()
     })
 }
 
@@ -63,9 +65,9 @@ pub(in crate::cli) fn origin_despite(
     Ok(node)
 }
 
-pub(in crate::cli) async fn connect(path: &Path) -> Result<UnixStream, String> {
+pub(in crate::cli) async fn connect(path: &Path) -> Result<UnixStream, ClientError> {
     let connected = UnixStream::connect(path).await;
-    connected.map_err(|error| connect_error(&path.display().to_string(), &error))
+    connected.map_err(|cause| ClientError::NoSocket { path: path.display().to_string(), cause })
 }
 
 pub(super) fn connect_error(at: &str, error: &Error) -> String {

@@ -44,7 +44,7 @@ impl CheckedRedelivery {
                 let sent = CopySender::of_replayer(args, Some(&audit)).send(copy).await;
                 Ok(CheckedCopy::Attempted(sent))
             }
-            Err(error) => Err(ReplayError::Unavailable(error)),
+            Err(error) => Err(ReplayError::Unavailable(error.cause)),
         };
         drop(reply.send(result));
     }

@@ -140,7 +140,8 @@ pub(in crate::replay) async fn resend_hook(
     audit: Option<&AuditHandle>,
 ) -> Result<ResendReport, ReplayError> {
     let HookResend { hook, options } = request;
-    let entry = args.search.state_of(&hook).await.map_err(ReplayError::Unavailable)?;
+    let entry = args.search.state_of(&hook).await;
+    let entry = entry.map_err(|error| ReplayError::Unavailable(error.cause))?;
     let hook = &hook.envelope;
     let sources = args.sources.now();
     let source = sources.sources.get(&hook.source_id);
