@@ -21,6 +21,7 @@ pub mod deliveries;
 pub mod documents;
 pub mod erases;
 pub mod history;
+pub mod history_traffic;
 pub mod hooks;
 pub mod limits;
 pub mod node;

@@ -106,7 +106,7 @@ enum Command {
         /// Directory for the stores, on the disk to measure. Default: the working directory; /var/tmp for `peers`.
         #[arg(long)]
         dir: Option<PathBuf>,
-        /// Another `ankusa` binary, which `filters` also measures without a filter, and `endurance` runs instead of its own.
+        /// Another `ankusa` binary, which `filters` also measures without a filter, and `endurance` and `traffic` run instead of their own.
         #[arg(long, value_name = "FILE")]
         baseline: Option<PathBuf>,
         #[command(flatten)]

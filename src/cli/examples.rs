@@ -37,8 +37,8 @@ ankusa ctl peers list
 ankusa ctl peers retire node-b
 ankusa ctl tree
 ankusa ctl ready
-ankusa ctl metrics
-ankusa ctl traffic --url https://node1.internal:4002 --token-file operator.token
+ankusa ctl metrics --url https://node1.internal:4002 --token-file operator.token
+ankusa ctl traffic --since 7d --by day,type --source stripe
 ankusa ctl rejections stripe
 ankusa ctl tail --source github
 ankusa ctl hooks --limit 10

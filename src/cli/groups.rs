@@ -83,7 +83,7 @@ Manage stored data:
 
 Monitor:
   ready        Show the readiness checks
-  traffic      Show the acks, attempts and backlog of the last hour
+  traffic      Count hooks by day, type and outcome, with their latency
   stats        Show the queue counters
   metrics      Print the Prometheus metrics
   audit        List administrative changes, and who made them

@@ -297,7 +297,7 @@ test('the tree counts a restart, backups are listed, and the charts show traffic
   await see('scrubber restarted');
   const shows = (values) => until(async () => {
     await node.send('shop');
-    return values.test((await page.locator('.values').allTextContents())[0]);
+    return values.test((await page.locator('.totals').allTextContents())[0]);
   });
   await shows(/[1-9].*accepted$/);
   await page.locator('.card', { hasText: /^Failed4 dead letters/ }).waitFor();

@@ -169,7 +169,7 @@ test('refused hooks are in the charts of a day and a week, and their source list
   const { page, see, click } = await open(t, node, '');
   await see('last 24 hours');
   assert.equal(await page.locator('.totals').first().textContent(), '1accepted0quarantined3refused0to no source');
-  assert.match(await page.locator('.bar.series-2').getAttribute('d'), /^M2[23]\.1,/);
+  assert.match(await page.locator('.bar.series-2').getAttribute('d'), /^M9[26]\./);
   const { hours } = await node.api('/v1/traffic/hours');
   await page.route('**/v1/traffic/hours', (route) => route.fulfill({ json: { hours: hours.with(0, { ...hours[0], acks: 40, partial: true }) } }));
   await click('Week');

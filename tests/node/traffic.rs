@@ -1,8 +1,8 @@
-//! The last hour of traffic on a running node.
+//! The traffic of a running node: its last hour, its last week, and the counts from history.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::common::node::sink;
+use crate::common::node::{run, sink};
 use crate::common::worker::{Answer, Worker};
 use crate::common::{TestNode, until};
 
@@ -63,4 +63,46 @@ async fn the_hourly_counts_survive_a_restart_and_report_hooks_that_they_lack() {
         assert_eq!(node.admin("/v1/traffic/hours").await.status, status);
     }
     assert_eq!(totals(&node).await, ([4, 2, 1, 1], true));
+}
+
+#[tokio::test]
+async fn ctl_prints_the_counts_of_the_api_and_names_what_it_cannot_count() {
+    let worker = Worker::start(Answer::status(422)).await;
+    let mut failing = sink(&worker);
+    failing["permanent_statuses"] = json!([422]);
+    let shop = json!({"event_type": {"json": "type"}, "sinks": [failing]});
+    let node = TestNode::start(json!({"history": true, "sources": {"shop": shop}})).await;
+    for body in [br#"{"type": "paid"}"#, br#"{"type": "sent"}"#, br#"{"type": "paid"}"#] {
+        assert_eq!(node.post("/webhooks/shop", body).await.status, 201);
+    }
+    let counted = until("the dead letters", async || {
+        let counted = node.admin("/v1/history/traffic?by=type").await.value();
+        (counted["total"]["undelivered"] == 3).then_some(counted)
+    })
+    .await;
+
+    let printed = node.ctl(&["--json", "traffic", "--by", "type"]).await.out;
+    assert_eq!(printed.parse::<Value>().unwrap()["rows"], counted["rows"]);
+
+    let mut command = node.command();
+    command.env("TZ", "Asia/Tokyo").args(["ctl", "--socket"]).arg(node.socket());
+    command.args(["traffic", "--since", "7d", "--by", "type,status"]);
+    let told = run(command).await;
+    let lines: Vec<Vec<_>> =
+        told.out.lines().map(|line| line.split_whitespace().collect()).collect();
+    assert_eq!(lines[0][..3], ["TYPE", "STATUS", "ATTEMPTS"]);
+    assert_eq!(lines[1][..8], ["paid", "422", "2", "0", "0", "0", "2", "0"]);
+    assert_eq!((lines[3][0], lines[3].last()), ("3", Some(&"Asia/Tokyo")));
+    assert!(told.code == Some(0) && told.err.contains("begins before the history"), "{}", told.err);
+
+    for (option, value, cause) in [
+        ("--by", "day,week", r#"unknown field "week""#),
+        ("--source", "shpo", "known sources: shop"),
+        ("--text", "paid", "no bodies"),
+    ] {
+        let told = node.ctl(&["traffic", option, value]).await;
+        assert!(told.code != Some(0) && told.err.contains(cause), "{}", told.err);
+    }
+    assert_eq!(node.admin("/v1/history/traffic?text=paid").await.value()["field"], "text");
+    assert!(node.ctl(&["--json", "traffic"]).await.out.contains("intervals"));
 }

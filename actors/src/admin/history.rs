@@ -1,13 +1,14 @@
 //! `GET /v1/history`, and the history of one hook.
 
 mod names;
+mod traffic;
 
 use super::Admin;
 use crate::api::ApiError;
 use crate::history::read::{HistoryView, QueuedRows};
 use crate::history::{
-    Coverage, EntryPage, HistoryCursor, HistoryEntry, HistoryQuery, HistoryValues, SearchScope,
-    Unreadable,
+    Coverage, CoveredNodes, EntryPage, HistoryCursor, HistoryEntry, HistoryQuery, HistoryValues,
+    SearchScope, Unreadable,
 };
 use crate::model::cf::Cf;
 use crate::model::erase_job::LastErased;
@@ -17,6 +18,12 @@ use crate::ports::{KvError, Moment};
 use crate::queue::read_erased;
 use crate::store::scan;
 use crate::store::skipped::SkippedDelivery;
+
+/// The hooks of a selection that this node's history may lack.
+struct HistoryGaps {
+    missing: Vec<Unreadable>,
+    fleet: Option<CoveredNodes>,
+}
 
 impl Admin {
     pub fn keeps_history(&self) -> bool {
@@ -33,38 +40,45 @@ impl Admin {
         cursor: Option<HistoryCursor>,
         limit: usize,
     ) -> Result<EntryPage, ApiError> {
-        let oldest_ms = *self.history_oldest_ms.borrow();
         let owned_query = query.clone();
-        let read = self.read_history(move |view, store| {
-            let mut page = view.page(store, &owned_query, cursor, limit.max(1))?;
-            page.oldest_at = match oldest_ms {
-                Some(oldest_ms) => Some(oldest_ms),
-                // The sweeper has not seen the first hook yet.
-                None => first_hook_ms(store)?,
-            };
-            Ok(page)
-        });
-        let mut page = read.await?;
-
-        let coverage = self.health.coverage();
-        if let Some(oldest_ms) = page.oldest_at {
-            page.oldest_at = Some(coverage.history_start(oldest_ms).await?);
-        }
+        let mut page = self
+            .read_history(move |view, store| view.page(store, &owned_query, cursor, limit.max(1)))
+            .await?;
+        page.oldest_at = self.history_start().await?;
 
         // A search for one id is complete once it has found that hook.
-        if page.hooks.iter().any(|hook| query.names(hook.id)) {
-            return Ok(page);
+        if !page.hooks.iter().any(|hook| query.names(hook.id)) {
+            let HistoryGaps { missing, fleet } = self.history_gaps(&query).await?;
+            page = EntryPage { missing, fleet, ..page };
         }
-        page.missing = coverage.gaps(SearchScope::History, query.times()).await?;
-        for gap in page.missing.iter_mut().filter(|gap| gap.retained_since.is_some()) {
-            gap.hooks_remain = Some(self.may_still_have_hooks(&query, &coverage, gap).await?);
+        Ok(page)
+    }
+
+    /// Returns `None` if history is empty.
+    async fn history_start(&self) -> Result<Option<u64>, KvError> {
+        let known_ms = *self.history_oldest_ms.borrow();
+        let oldest_ms = match known_ms {
+            Some(oldest_ms) => Some(oldest_ms),
+            // The sweeper has not seen the first hook yet.
+            None => self.store.read_live(first_hook_ms).await?,
+        };
+
+        let Some(oldest_ms) = oldest_ms else { return Ok(None) };
+        self.health.coverage().history_start(oldest_ms).await.map(Some)
+    }
+
+    async fn history_gaps(&self, query: &HistoryQuery) -> Result<HistoryGaps, KvError> {
+        let coverage = self.health.coverage();
+        let mut missing = coverage.gaps(SearchScope::History, query.times()).await?;
+        for gap in missing.iter_mut().filter(|gap| gap.retained_since.is_some()) {
+            gap.hooks_remain = Some(self.may_still_have_hooks(query, &coverage, gap).await?);
         }
 
         // No archive has the unfinished deliveries of a peer that is gone.
         let scope =
             if query.wants_unfinished() { SearchScope::Unfinished } else { SearchScope::History };
-        page.fleet = coverage.of_fleet(scope, query.times(), &mut page.missing).await?;
-        Ok(page)
+        let fleet = coverage.of_fleet(scope, query.times(), &mut missing).await?;
+        Ok(HistoryGaps { missing, fleet })
     }
 
     /// Whether the node may still have hooks that the query wants, although their history has expired.

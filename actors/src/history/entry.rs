@@ -160,6 +160,12 @@ pub struct AttemptEntry {
     pub(crate) replayed_to: Option<String>,
 }
 
+impl AttemptEntry {
+    pub(super) const fn ended_at(&self) -> u64 {
+        self.at.saturating_add(self.took_ms)
+    }
+}
+
 /// The decoded rows of one hook, in key order.
 #[derive(Default)]
 pub(super) struct HookRows<'a> {
@@ -215,7 +221,7 @@ impl HistoryEntry {
             get_or_insert(&mut all, *key, &stored_sink_id(stored)).apply_row(row.clone(), sink);
         }
         self.deliveries = all.into_values().collect();
-        self.outcome = self.by_sink(None).max().unwrap_or(Outcome::Unknown);
+        self.outcome = self.whole().sink_outcomes().max().unwrap_or(Outcome::Unknown);
     }
 
     /// Returns `None` without a summary. The state of an unfinished delivery comes from its row in the queue.
@@ -259,7 +265,7 @@ impl HistoryEntry {
         let mut entry = Self::without_history(id, first_summary);
         entry.seq = Some(first_seq.0);
         entry.deliveries = deliveries.into_values().collect();
-        entry.outcome = entry.by_sink(None).max().unwrap_or(Outcome::Filtered);
+        entry.outcome = entry.whole().sink_outcomes().max().unwrap_or(Outcome::Filtered);
         if entry.outcome == Outcome::Delivered && entry.is_missed(sources) {
             entry.outcome = Outcome::Filtered;
         }
@@ -268,6 +274,10 @@ impl HistoryEntry {
 
     /// Whether the hook has durable sinks, and the filter of each skipped it. Its provider got `"filtered": true`.
     fn is_missed(&self, sources: &SourceSet) -> bool {
+        if self.deliveries.iter().all(|delivery| delivery.outcome != Outcome::Filtered) {
+            return false;
+        }
+
         let source = sources.sources.get(&self.source_id);
         // History has only a sink's id, which for an unnamed sink contains its type.
         let is_durable = |delivery: &&DeliveryEntry| match delivery.sink.split_once(':') {
@@ -291,96 +301,6 @@ impl HistoryEntry {
         match last_outcome(sink) {
             Some(outcome) => outcome == Outcome::Purged,
             None => self.deliveries.iter().any(is_purged),
-        }
-    }
-
-    /// Applies the sink, the outcome and the statuses of a search. Every search and every job selects by this function.
-    pub(crate) fn has_deliveries(&self, query: &HistoryQuery, sources: &SourceSet) -> bool {
-        // As in the queue, a position also selects the sink that has it now, and has a name.
-        let name_at_position = || {
-            let position = query.sink.as_deref().filter(|id| id.contains(':'))?;
-            let source = sources.sources.get(&self.source_id)?;
-            SinkRef::all(source).find(|sink| sink.matches(position))?.sink.name()
-        };
-        self.has_deliveries_to(query.sink.as_deref(), query)
-            || name_at_position().is_some_and(|name| self.has_deliveries_to(Some(name), query))
-    }
-
-    fn has_deliveries_to(&self, sink: Option<&str>, query: &HistoryQuery) -> bool {
-        let has_outcome = match (sink, query.outcome) {
-            (None, None) => true,
-            // A delivery in the queue still needs an attempt or an operator, whatever has become of a copy.
-            (_, Some(wanted)) if query.wants_unfinished() => self
-                .deliveries
-                .iter()
-                .any(|own| own.outcome == wanted && own.goes_to(sink, own.replayed_to.as_deref())),
-            // These two describe the whole hook. For any other outcome, one sink suffices.
-            (None, Some(wanted @ (Outcome::Filtered | Outcome::Delivered))) => {
-                self.outcome == wanted
-            }
-            (None, Some(wanted)) if self.outcome == wanted => true,
-            (_, Some(wanted)) => self.by_sink(sink).any(|outcome| outcome == wanted),
-            (Some(id), None) => {
-                self.by_sink(sink).any(|outcome| outcome != Outcome::Filtered)
-                    || self.deliveries.iter().any(|delivery| delivery.has_left(id))
-            }
-        };
-        has_outcome
-            && query.statuses.as_ref().is_none_or(|statuses| self.has_status(sink, statuses))
-    }
-
-    /// Whether an attempt got one of these response statuses from `sink`, or from any sink.
-    fn has_status(&self, sink: Option<&str>, statuses: &RangeInclusive<u16>) -> bool {
-        self.deliveries.iter().any(|delivery| {
-            delivery.attempts.iter().any(|attempt| {
-                delivery.goes_to(sink, attempt.replayed_to.as_deref())
-                    && attempt.status.is_some_and(|status| statuses.contains(&status))
-            })
-        })
-    }
-
-    /// The outcome for each sink. A success replaces the deliveries before it. Of the unsuccessful ones that remain, a dead
-    /// one decides, or else the latest.
-    fn by_sink(&self, only: Option<&str>) -> impl Iterator<Item = Outcome> {
-        let mut sinks = BTreeMap::new();
-        for delivery in &self.deliveries {
-            if delivery.goes_to(only, delivery.replayed_to.as_deref()) {
-                let first = SinkOutcome { outcome: delivery.outcome, delivered_at: None };
-                sinks.entry((&delivery.sink, &delivery.among)).or_insert(first).add(delivery);
-            }
-        }
-        sinks.into_values().map(|sink| sink.outcome)
-    }
-}
-
-/// The combined outcome of a hook's deliveries to one sink.
-struct SinkOutcome {
-    outcome: Outcome,
-    /// The end of the latest success.
-    delivered_at: Option<u64>,
-}
-
-impl SinkOutcome {
-    fn add(&mut self, delivery: &DeliveryEntry) {
-        if delivery.has_succeeded() {
-            self.outcome = delivery.outcome;
-            self.delivered_at = self.delivered_at.max(delivery.ended_at);
-            return;
-        }
-
-        // A copy that was superseded changes nothing about an earlier delivery.
-        let has_succeeded = matches!(self.outcome, Outcome::Delivered | Outcome::Skipped);
-        if delivery.outcome == Outcome::Superseded && has_succeeded {
-            return;
-        }
-
-        // The dead letter of an earlier copy can be replayed after this copy has failed.
-        let is_replaced = match (delivery.attempts.last(), self.delivered_at) {
-            (Some(last), Some(delivered_at)) => last.at < delivered_at,
-            (None, _) | (_, None) => false,
-        };
-        if self.outcome != Outcome::Dead && !is_replaced {
-            self.outcome = delivery.outcome;
         }
     }
 }
@@ -422,7 +342,7 @@ fn recorded(rows: &HookRows<'_>) -> DeliveryEntries {
     }
 
     // Runs are in the order of their replay jobs' ids, but an older job can reach a dead letter after a newer one.
-    for delivery in deliveries.values_mut() {
+    for delivery in deliveries.values_mut().filter(|delivery| delivery.attempts.len() > 1) {
         let mut run_starts = BTreeMap::new();
         for attempt in &delivery.attempts {
             run_starts.entry(attempt.replay_id.clone()).or_insert(attempt.at);
@@ -504,17 +424,6 @@ fn get_or_insert<'a>(
 }
 
 impl DeliveryEntry {
-    /// Whether it was for the sink `id` before a replay chose another.
-    fn has_left(&self, id: &str) -> bool {
-        (self.sink == id && self.replayed_to.is_some())
-            || self.attempts.iter().any(|attempt| attempt.replayed_to.as_deref() == Some(id))
-    }
-
-    /// Whether `wanted` is `None`, or the sink that a replay has chosen, or else this delivery's own sink.
-    fn goes_to(&self, wanted: Option<&str>, replayed_to: Option<&str>) -> bool {
-        wanted.is_none_or(|id| id == replayed_to.unwrap_or(&self.sink))
-    }
-
     fn add_attempt(&mut self, attempt: &Attempt<'_>) {
         let text = |text: Option<&str>| text.map(str::to_owned);
         let Attempt { number, at_ms, took_ms, status, error, response, replay_id, .. } = *attempt;

@@ -3,18 +3,21 @@
 //! The Writer stores a hook's summary in its commit batch, and Dispatch stores each attempt in the batch that settles it.
 //! [`model::history`](crate::model::history) has the rows. This module reads them, and deletes the oldest.
 
+mod chunk;
 mod config;
 mod coverage;
 mod entry;
 pub(crate) mod erased;
 mod names;
 mod outcome;
+mod part;
 mod payloads;
 mod peers;
 mod query;
 pub(crate) mod queued;
 pub(crate) mod read;
 pub(crate) mod sweeper;
+pub mod traffic;
 
 pub use config::HistoryConfig;
 pub(crate) use coverage::{Coverage, SearchScope};

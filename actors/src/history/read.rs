@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
+use super::chunk::HookChunk;
 use super::entry::{HistoryEntry, HookRows};
 use super::query::{EntryPage, HistoryCursor, HistoryQuery, HistoryValues, Unreadable};
 use crate::dispatch::rows::stored::decode_row;
@@ -16,7 +17,7 @@ use crate::model::failure::FailureClass;
 use crate::model::history::{Attempt, End, FAMILY, HistoryKey, Part, Summary};
 use crate::model::ids::{DEFAULT_TENANT, HookId, Seq};
 use crate::model::keys::{DedupeKey, DeliveryKey, Held, HookKey, TenantKey};
-use crate::ports::{Direction, KvError, Moment, Pair, Scan};
+use crate::ports::{Direction, KvError, Moment, Pair};
 use crate::queue::is_id_erased_at;
 use crate::sources::SourceSet;
 use crate::store::scan;
@@ -95,7 +96,7 @@ impl HistoryView {
         self.entry(store, id, self.decode(id, &rows))
     }
 
-    fn entry(
+    pub(super) fn entry(
         &self,
         store: &dyn Moment,
         id: HookId,
@@ -191,18 +192,32 @@ impl HistoryView {
         rows: &[Pair],
         page: &mut EntryPage,
     ) -> Result<usize, KvError> {
-        let rows = self.decode(id, rows);
-        let summary = rows.summaries.first().map(|(_, summary)| summary);
-        if summary.is_some_and(|summary| !query.admits(id, summary)) {
+        let Some(rows) = self.decode_admitted(query, id, rows, &mut page.unreadable) else {
             return Ok(1);
-        }
-
-        if rows.has_undecodable {
-            report_unreadable(id, &mut page.unreadable);
-        }
+        };
         let entry = self.entry(store, id, rows)?;
         page.hooks.extend(entry.filter(|entry| entry.has_deliveries(query, &self.sources)));
         Ok(ENTRY_COST)
+    }
+
+    /// Returns `None` if the hook's summary does not match. A hook that may match and has an undecodable row is added to
+    /// `unreadable`.
+    pub(super) fn decode_admitted<'a>(
+        &self,
+        query: &HistoryQuery,
+        id: HookId,
+        rows: &'a [Pair],
+        unreadable: &mut Vec<Unreadable>,
+    ) -> Option<HookRows<'a>> {
+        let rows = self.decode(id, rows);
+        if rows.summaries.first().is_some_and(|(_, summary)| !query.admits(id, summary)) {
+            return None;
+        }
+
+        if rows.has_undecodable {
+            report_unreadable(id, unreadable);
+        }
+        Some(rows)
     }
 
     /// Decodes the visible rows of a hook.
@@ -317,7 +332,8 @@ fn report_unreadable(id: HookId, ranges: &mut Vec<Unreadable>) {
     if ranges.len() >= MAX_UNREADABLE
         && let Some(last) = ranges.last_mut()
     {
-        last.from = id.at_ms();
+        last.from = last.from.min(id.at_ms());
+        last.to = last.to.max(id.at_ms());
         "the history of several hooks cannot be decoded".clone_into(&mut last.reason);
     } else {
         let reason = format!("the history of hook {id} cannot be decoded");
@@ -336,38 +352,15 @@ fn each_hook(
     mut range: Range<Vec<u8>>,
     mut visit: impl FnMut(HookId, &[Pair]) -> Result<ControlFlow<()>, KvError>,
 ) -> Result<Option<HookId>, KvError> {
-    // The rows of the current hook. They can span chunks, so the hook is complete only at the first row of another.
-    let mut rows: Vec<Pair> = Vec::new();
-    loop {
-        let direction = Direction::Reverse;
-        let page = store.scan(Scan { direction, ..scan(FAMILY, range.clone(), CHUNK_ROWS) })?;
-        if let Some((last, _)) = page.pairs.last() {
-            range.end.clone_from(last);
-        }
-
-        for (key, value) in page.pairs {
-            if rows.last().is_some_and(|(last, _)| !HistoryKey::is_same_hook(last, &key)) {
-                if let Some(id) = finish_hook(&mut rows)
-                    && visit(id, &rows)?.is_break()
-                {
-                    return Ok(Some(id));
-                }
-                rows.clear();
+    while !range.is_empty() {
+        let chunk = HookChunk::take(store, &mut range, Direction::Reverse, CHUNK_ROWS)?;
+        let mut hooks = chunk.hooks().rev();
+        while let Some((id, rows)) = hooks.next() {
+            if visit(id, rows)?.is_break() {
+                let is_last = range.is_empty() && hooks.next().is_none();
+                return Ok((!is_last).then_some(id));
             }
-            rows.push((key, value));
-        }
-
-        if !page.more {
-            if let Some(id) = finish_hook(&mut rows) {
-                let _ = visit(id, &rows)?;
-            }
-            return Ok(None);
         }
     }
-}
-
-/// Puts the rows of one hook in key order, and returns its id.
-fn finish_hook(rows: &mut [Pair]) -> Option<HookId> {
-    rows.reverse();
-    rows.iter().find_map(|(key, _)| Some(HistoryKey::decode(key)?.id))
+    Ok(None)
 }

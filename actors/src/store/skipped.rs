@@ -170,7 +170,8 @@ pub(crate) fn hook_of(prefix: &[u8], key: &[u8]) -> Option<HookId> {
     HookId::parse(std::str::from_utf8(key.strip_prefix(prefix)?.get(..HookId::SIZE)?).ok()?)
 }
 
-fn rows_of_hook(id: HookId) -> Range<Vec<u8>> {
+/// Returns the keys of a hook's skips.
+pub(crate) fn rows_of_hook(id: HookId) -> Range<Vec<u8>> {
     let key = |end: &[u8]| [META_SKIPPED, id.as_str().as_bytes(), end].concat();
     key(b"\0")..key(b"\x01")
 }

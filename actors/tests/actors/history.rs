@@ -2,6 +2,8 @@
 
 mod resends;
 mod search_jobs;
+mod traffic;
+mod two_sinks;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,6 @@
 
 pub(super) mod hooks;
 
-use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -16,8 +15,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::blob::peak;
-use super::clients::{self, Answers, Pace, Plan, on_this_thread};
-use super::histogram::Histogram;
+use super::clients::on_this_thread;
+use super::meanwhile::{ACKS_PER_SECOND, Measured, SECONDS, paced_load, under_load};
 use super::process::cpu_of;
 use super::requests::{Requests, SOURCE, body};
 use super::{Bar, BenchOptions, BenchReport, Side, machine};
@@ -32,16 +31,6 @@ const ROWS: u64 = 1_000_000;
 const SINKS: u64 = 10;
 
 const FILL_CONNECTIONS: u64 = 64;
-
-/// The other tenant's load.
-const CONNECTIONS: usize = 64;
-const ACKS_PER_SECOND: f64 = 1_000.0;
-
-/// The duration of the load without an erase, in seconds.
-const SECONDS: u64 = 5;
-
-/// The load is measured in slices of this length until the erase has ended.
-const SLICE: Duration = Duration::from_secs(1);
 
 const ERASED_WITHIN: Duration = Duration::from_mins(30);
 
@@ -150,50 +139,8 @@ async fn erase(node: &Node) -> Result<Duration, CannotInject> {
     Ok(started.elapsed())
 }
 
-async fn paced_load(
-    port: u16,
-    requests: &Rc<Requests>,
-    options: &BenchOptions,
-    measured: Duration,
-) -> Result<Answers<()>, CannotInject> {
-    let connections = options.connections.unwrap_or(CONNECTIONS).max(1);
-    let pace = Pace::PerSecond(ACKS_PER_SECOND);
-    let plan = Plan { port, connections, pace, warm_up: Duration::ZERO, measured };
-    clients::drive(plan, requests, || Ok(Duration::ZERO), async || Ok(())).await
-}
-
 fn peak_mib(node: &Node) -> Result<f64, CannotInject> {
     Ok(peak::of(node.pid()?.as_raw_nonzero()).map_or(f64::NAN, |kib| kib / 1_024.0))
-}
-
-/// The duration of an erase, and the acks meanwhile.
-struct Measured {
-    seconds: f64,
-    during: Histogram,
-    refused: u64,
-}
-
-/// Repeats slices of the load until the erase has ended.
-async fn under_load(
-    erase: impl Future<Output = Result<Duration, CannotInject>>,
-    load: impl AsyncFn(Duration) -> Result<Answers<()>, CannotInject>,
-) -> Result<Measured, CannotInject> {
-    let has_ended = Cell::new(false);
-    let (mut during, mut refused) = (Histogram::default(), 0);
-    let erasing = async {
-        let took = erase.await;
-        has_ended.set(true);
-        took
-    };
-    let (took, loaded) = tokio::join!(erasing, async {
-        while !has_ended.get() {
-            let answers = load(SLICE).await?;
-            during.add(&answers.latency);
-            refused += answers.refused;
-        }
-        Ok::<_, CannotInject>(())
-    });
-    Ok(Measured { seconds: loaded.and(took)?.as_secs_f64(), during, refused })
 }
 
 async fn measure(

@@ -20,6 +20,7 @@ mod histogram;
 mod history;
 mod ingest;
 mod machine;
+mod meanwhile;
 mod node;
 pub mod peers;
 mod process;
@@ -51,7 +52,7 @@ pub struct Bench {
 }
 
 /// All benchmarks.
-pub const BENCHES: [Bench; 22] = [
+pub const BENCHES: [Bench; 23] = [
     Bench {
         name: "archive",
         what: "draining a backlog to the local disk compared with cp and fsync, its memory use, and fetching a hook by id from a large catalogue and a large store",
@@ -158,6 +159,11 @@ pub const BENCHES: [Bench; 22] = [
         run: tracing::run,
     },
     Bench {
+        name: "traffic",
+        what: "the time and memory to count a million hooks of history by day and type, and the ack latency before and during it",
+        run: history::traffic::run,
+    },
+    Bench {
         name: week::NAME,
         what: "a search, an export and a replay of a quiet week's small segments, in a bucket that adds 60 ms to each request",
         run: |options| week::run(options, &[]),
@@ -181,7 +187,7 @@ pub struct BenchOptions {
     pub store_mib: Option<u64>,
     /// The directory for the stores, on the disk to measure. Unset: the working directory.
     pub directory: Option<PathBuf>,
-    /// Another `ankusa` binary, which `filters` also measures without a filter, and `endurance` runs instead of its own.
+    /// Another `ankusa` binary, which `filters` also measures without a filter, and `endurance` and `traffic` run instead of their own.
     pub baseline: Option<PathBuf>,
 }
 

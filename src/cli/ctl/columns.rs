@@ -21,7 +21,7 @@ const NEVER_CUT: [&str; 5] = ["ID", "KEY", "NODE", "SINK", "AT"];
 const SHORT_ID_CHARS: usize = 12;
 
 /// The columns that a narrow terminal omits first, in this order.
-const OMITTED_FIRST: [&str; 23] = [
+const OMITTED_FIRST: [&str; 28] = [
     "CONTENT TYPE",
     "SEQ",
     "SIZE",
@@ -45,10 +45,15 @@ const OMITTED_FIRST: [&str; 23] = [
     "SUCCESS",
     "DUPLICATE",
     "LAST REJECTION",
+    "DELAY P95",
+    "HANDLER P50",
+    "FIRST TRY",
+    "OTHER",
+    "RETRIED",
 ];
 
 /// The counts of undelivered hooks, which are omitted last.
-const OMITTED_LAST: [&str; 4] = ["DEAD", "QUARANTINED", "REJECTED", "BACKLOG"];
+const OMITTED_LAST: [&str; 5] = ["DEAD", "QUARANTINED", "REJECTED", "BACKLOG", "UNDELIVERED"];
 
 /// Replaces [`OMITTED_FIRST`] for a list of hooks with their outcomes, which keeps the time and the outcome.
 const OMITTED_FIRST_OF_SEARCH: [&str; 7] =

@@ -38,6 +38,13 @@ fn describe(gap: &Unreadable) -> String {
     format!("incomplete: hooks received {from}until {to} may be missing: {reason}")
 }
 
+/// Describes an element of `unreadable`.
+pub(super) fn describe_unreadable(range: &Unreadable) -> String {
+    let [from, to] = [range.from, range.to].map(|ms| field("at", &ms.into()));
+    let reason = printable(&range.reason);
+    format!("the result is incomplete: cannot read the hooks from {from} to {to}: {reason}")
+}
+
 /// The hooks that a scan left out because it could not test them.
 #[derive(Default)]
 pub(super) struct UndecidedHooks {

@@ -53,6 +53,7 @@ mod store;
 pub(super) mod tail;
 mod tenants;
 mod time;
+mod traffic;
 mod trial;
 mod verbs;
 

@@ -1,9 +1,8 @@
-//! `ankusa ctl tree`, `ctl ready`, `ctl metrics` and `ctl traffic`, which print one response each.
+//! `ankusa ctl tree`, `ctl ready` and `ctl metrics`, which print one response each.
 
 use std::process::ExitCode;
 
 use ankusa_actors::api::node::{GetMetrics, GetReady, GetTree};
-use ankusa_actors::api::traffic::GetTraffic;
 
 use super::call::{ApiCall, stream};
 use super::client::NodeClient;
@@ -21,8 +20,4 @@ pub(super) async fn ready(client: &NodeClient, json: bool) -> Result<ExitCode, C
 pub(super) async fn metrics(client: &NodeClient) -> Result<ExitCode, CtlError> {
     let response = ApiCall::<GetMetrics>::new().send(client).await?;
     stream(response).await
-}
-
-pub(super) async fn traffic(client: &NodeClient, json: bool) -> Result<ExitCode, CtlError> {
-    ApiCall::<GetTraffic>::new().show(client, OutputShape::Rows("intervals"), json).await
 }

@@ -15,7 +15,7 @@ use super::super::print_result;
 use super::columns::{GAP, aligned, fitted};
 
 /// The placeholder for a null or missing value.
-const NOTHING: &str = "-";
+pub(super) const NOTHING: &str = "-";
 /// The numbers that are printed as times: Unix milliseconds from 2001 to 9999. Others are seqs or open bounds.
 const TIMES_MS: Range<u64> = 1_000_000_000_000..253_402_300_800_000;
 

@@ -21,7 +21,7 @@ use super::super::{print_error, print_remark, print_result};
 use super::client::NodeClient;
 use super::error::{ClientError, CtlError};
 use super::named::{ListedField, SelectedNames};
-use super::render::{field, printable};
+use super::render::printable;
 use super::reply::Reply;
 use super::scan::{ReceivedPage, ScanProgress, must_respond, request_page};
 use super::time::TimeArg;
@@ -375,12 +375,7 @@ impl SearchResult {
         self.undecided.report();
 
         for FromNode { part: range, node } in &self.unreadable {
-            let [from, to] = [range.from, range.to].map(|ms| field("at", &ms.into()));
-            print_error(format_args!(
-                "{}the result is incomplete: cannot read the hooks from {from} to {to}: {}",
-                prefix(node.as_deref()),
-                printable(&range.reason)
-            ));
+            print_error(prefix(node.as_deref()) + &gaps::describe_unreadable(range));
         }
 
         for FromNode { part: failure, node } in &self.errors {

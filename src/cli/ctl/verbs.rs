@@ -43,6 +43,7 @@ use super::stop::{self, StopArgs};
 use super::store;
 use super::tail::{self, TailArgs};
 use super::tenants::{self, TenantsArgs};
+use super::traffic::{self, TrafficArgs};
 use super::trial::{self, TryArgs};
 
 #[derive(Debug, Subcommand)]
@@ -59,8 +60,10 @@ pub(super) enum CtlVerb {
     Ready,
     /// Print the Prometheus metrics
     Metrics,
-    /// Show the acks, delivery attempts and backlog of the last hour
-    Traffic,
+    /// Count the hooks of history by outcome, with the handler's latency. Without options, show the acks, delivery attempts and
+    /// backlog of the last hour
+    #[command(mut_arg("text", |text| text.hide(true)), mut_arg("filter", |filter| filter.hide(true)))]
+    Traffic(TrafficArgs),
     /// List a source's latest rejected and quarantined requests, newest first, and the refused hooks to resend
     Rejections {
         /// The source's id
@@ -187,6 +190,7 @@ impl CtlVerb {
     pub(super) fn named(&self) -> SelectedNames<'_> {
         match self {
             Self::Search(SearchArgs { selection, .. })
+            | Self::Traffic(TrafficArgs { selection, .. })
             | Self::Export(ExportArgs { selection, .. }) => selection.named(),
             Self::Resend(args) => args.named(),
             Self::Erase(args) => args.selection.named(),
@@ -225,7 +229,7 @@ impl CtlVerb {
             Self::Tree => node::tree(client, json).await,
             Self::Ready => node::ready(client, json).await,
             Self::Metrics => node::metrics(client).await,
-            Self::Traffic => node::traffic(client, json).await,
+            Self::Traffic(args) => traffic::run(client, args, json).await,
             Self::Status(args) => status::run(client, args, json).await,
             Self::Attention(args) => attention::run(client, args, json).await,
             Self::Peers(args) => peers::run(client, args, json).await,

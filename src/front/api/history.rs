@@ -1,7 +1,8 @@
-//! Admin routes that search history.
+//! Admin routes that search and count history.
 
 use ankusa_actors::api::ApiError;
 use ankusa_actors::api::history::{GetHistoryValues, HistoryPage, SearchHistory, SearchQuery};
+use ankusa_actors::api::history_traffic::GetHistoryTraffic;
 use ankusa_actors::history::HookPlace;
 
 use super::names::check_names;
@@ -12,7 +13,7 @@ use super::router::Api;
 use super::table::Table;
 
 pub(super) fn routes() -> Table<Api> {
-    Table::new().add(search).add(values)
+    Table::new().add(search).add(values).add(traffic)
 }
 
 async fn search(api: Api, request: ApiRequest<SearchHistory>) -> Handled<SearchHistory> {
@@ -48,6 +49,17 @@ async fn search(api: Api, request: ApiRequest<SearchHistory>) -> Handled<SearchH
 async fn values(api: Api, _: ApiRequest<GetHistoryValues>) -> Handled<GetHistoryValues> {
     must_keep_history(&api)?;
     Ok(Reply::json(api.admin.history_values().await?))
+}
+
+async fn traffic(api: Api, request: ApiRequest<GetHistoryTraffic>) -> Handled<GetHistoryTraffic> {
+    let ApiRequest { query, head, now_ms, .. } = request;
+    must_keep_history(&api)?;
+    check_names(&api, &head.headers, query.criteria.names(), HookPlace::History).await?;
+
+    let _permit = payloads::SCANS.acquire().await.map_err(ApiError::store_unavailable)?;
+    let counted = api.admin.history_traffic(&query, now_ms).await?;
+    let reply = crate::priority::bulk().spawn_blocking(move || Reply::json(counted));
+    reply.await.map_err(ApiError::store_unavailable)
 }
 
 pub(super) fn must_keep_history(api: &Api) -> Result<(), ApiError> {

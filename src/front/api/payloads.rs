@@ -20,8 +20,9 @@ use crate::config::filter_of;
 
 pub(super) const SCOPE: &str = "payloads:read";
 
-/// The permits for scans, shared by the admin port and the control socket. Each scan can occupy a core and 64 MiB.
-static SCANS: Semaphore = Semaphore::const_new(2);
+/// The permits for scans of payloads and counts of traffic, shared by the admin port and the control socket. Each can occupy a
+/// core and 64 MiB.
+pub(super) static SCANS: Semaphore = Semaphore::const_new(2);
 
 pub(super) fn routes() -> Table<Api> {
     Table::new().add(export)
@@ -131,7 +132,8 @@ pub(super) async fn read_and_render<P: Send + 'static, T: Send + 'static>(
     render: impl FnOnce(P) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     let Ok(permit) = SCANS.try_acquire() else {
-        let message = "two searches in payloads or exports are running; retry in a moment";
+        let message =
+            "two searches in payloads, exports or counts of traffic are running; retry in a moment";
         return Err(ApiError::TooManyScans { message: message.to_owned() });
     };
 

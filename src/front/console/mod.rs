@@ -68,6 +68,7 @@ const SCRIPTS: &[(&str, &str)] = assets![
     "views/source.js",
     "views/sources.js",
     "views/tail.js",
+    "views/traffic.js",
     "views/tree.js",
 ];
 

@@ -94,9 +94,8 @@ impl HookId {
         let _ = hex::encode_to_slice(bits.to_be_bytes(), &mut digits);
 
         let mut text = [b'-'; Self::SIZE];
-        let digit_positions = (0..Self::SIZE).filter(|at| !is_hyphen_position(*at));
-        for (at, digit) in digit_positions.zip(digits) {
-            text[at] = digit;
+        for (hyphens, group) in [0..8, 8..12, 12..16, 16..20, 20..32].into_iter().enumerate() {
+            text[group.start + hyphens..group.end + hyphens].copy_from_slice(&digits[group]);
         }
         Self(text)
     }

@@ -12,11 +12,11 @@ use hyper::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{
-    ACKS_PER_SECOND, CONNECTIONS, ERASED_WITHIN, Measured, SECONDS, ask, paced_load, peak_mib,
-    under_load, wait_until_parked,
-};
+use super::{ERASED_WITHIN, ask, peak_mib, wait_until_parked};
 use crate::bench::clients::{self, Pace, Plan, on_this_thread};
+use crate::bench::meanwhile::{
+    ACKS_PER_SECOND, CONNECTIONS, Measured, SECONDS, paced_load, under_load,
+};
 use crate::bench::protocol::Protocol;
 use crate::bench::requests::{BODY_BYTES, Requests, SOURCE};
 use crate::bench::{Bar, BenchOptions, BenchReport, Side, machine};

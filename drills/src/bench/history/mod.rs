@@ -3,6 +3,7 @@
 mod fill;
 mod rates;
 mod search;
+pub(super) mod traffic;
 
 use std::path::PathBuf;
 

@@ -15,6 +15,7 @@ import { sinks } from './views/sinks.js';
 import { source } from './views/source.js';
 import { sources } from './views/sources.js';
 import { liveTail } from './views/tail.js';
+import { traffic } from './views/traffic.js';
 import { tree } from './views/tree.js';
 import { badge, card, empty, go, heading, route, tenants } from './widgets.js';
 import { ZONE, offset } from './zone.js';
@@ -26,6 +27,7 @@ import { ZONE, offset } from './zone.js';
 const VIEWS = [
   ['', 'Overview', overview, 'M2 10h3l3-6 4 12 3-6h3'],
   ['hooks', 'Hooks', hooks, 'M3 5h14v10H3zM3 6l7 5 7-5'],
+  ['traffic', 'Traffic', traffic, 'M4 17v-6M8 17V3M12 17V8M16 17v-4', true],
   ['dead-letters', 'Dead letters', deadLetters, 'M10 3l8 14H2zM10 8v4M10 14.5v.01', true],
   ['quarantine', 'Quarantine', quarantine, 'M10 2l7 3v5c0 4-3 7-7 8-4-1-7-4-7-8V5z'],
   ['sources', 'Sources', (page, isDirect) => (page.id ? source : page.query.new ? newSource : sources)(page, isDirect), 'M2 10h10M9 7l3 3-3 3M12 3h5v14h-5'],
@@ -37,7 +39,7 @@ const VIEWS = [
   ['tree', 'Supervision tree', tree, 'M7 3h6v4H7zM2 13h6v4H2zM12 13h6v4h-6zM10 7v3M5 13v-3h10v3'],
 ];
 /** The number of views in the main navigation. The others are under "More". */
-const MAIN_VIEWS = 6;
+const MAIN_VIEWS = 7;
 const PROBE_MS = 2000;
 const INCIDENTS_MS = 10_000;
 /** The longest delay of the first view by a slow node. */

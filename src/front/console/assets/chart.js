@@ -1,17 +1,23 @@
-// Line charts of the last hour, and bar charts of a day or a week. The SVG stretches to its card; the labels are HTML, so they keep their size.
+// Charts over time, with stacked bars or with lines. The SVG stretches to its card; the labels are HTML, so they keep their size.
+//
+// The pointer or the arrow keys choose a point, whose figures then replace the chart's summary.
 
 import { h, patch } from './dom.js';
-import { duration, number } from './format.js';
 import { clock } from './zone.js';
 
-/** A node that started recently has less than an hour to show. */
-const [MIN_SPAN_MS, MAX_SPAN_MS] = [60_000, 3_600_000];
+/** In percent. One refusal among a million hooks stays visible, and so does a period that has just begun. */
+const [MIN_HEIGHT, MIN_WIDTH] = [2, 0.4];
+/** The part of its period that a bar leaves free on each side. */
+const BAR_MARGIN = 0.1;
+/** The distance from a point within which the pointer chooses it, in pixels. */
+const REACH = 12;
+const MINUTE_MS = 60_000;
 
-/** In percent. One refusal among a million hooks stays visible. */
-const MIN_HEIGHT = 2;
+/** The chart with a chosen point, and a time within that point. It outlives a refresh. @type {{title: string, at: number} | null} */
+let choice = null;
 
-/** The horizontal position of the pointer, from 0 to 1, by the title of the chart under it. It outlives a refresh. @type {Map<string, number>} */
-const pointers = new Map();
+/** @param {number[]} values */
+export const sum = (values) => values.reduce((a, b) => a + b, 0);
 
 /** Rounds up to 1, 2 or 5 times a power of ten. @param {number} value */
 function ceiling(value) {
@@ -19,87 +25,125 @@ function ceiling(value) {
   return power * ([1, 2, 5].find((step) => step * power >= value) ?? 10);
 }
 
-/**
- * @param {string} title @param {Api.TrafficInterval[]} intervals @param {(value: number | null | undefined) => string} format
- * @param {[(interval: Api.TrafficInterval) => number | null, string][]} series the value and the label of each line
- * @param {string} style the card's class
- */
-export function chart(title, intervals, format, series, style = 'plain') {
-  const last = intervals.at(-1);
-  const now = last?.to ?? 0;
-  const span = Math.min(MAX_SPAN_MS, Math.max(1, Math.ceil((now - (intervals[0]?.from ?? now)) / MIN_SPAN_MS)) * MIN_SPAN_MS);
-  const top = ceiling(Math.max(1, ...intervals.flatMap((interval) => series.map(([valueOf]) => valueOf(interval) ?? 0))));
-  const lines = () => series.map(([valueOf], index) => {
-    /** Runs of consecutive intervals that have a value. @type {string[][]} */
-    const runs = [];
-    intervals.forEach((interval, position) => {
-      const value = valueOf(interval);
-      if (value === null) return;
-      const point = (/** @type {number} */ at) => `${Math.max(0, 100 - (100 * (now - at)) / span).toFixed(2)},${(100 - (100 * value) / top).toFixed(2)}`;
-      if (position === 0 || valueOf(intervals[position - 1]) === null) runs.push([point(interval.from)]);
-      runs[runs.length - 1].push(point(interval.to));
+/** @param {number} at */
+const minute = (at) => clock(new Date(at)).slice(0, -3);
+
+/** Names a period in the browser's time zone. A complete day has only its date. @param {Period} period */
+function periodName({ from, to }) {
+  const [start, end] = [new Date(from), new Date(to)];
+  if (to - from < MINUTE_MS) return clock(end);
+  const isMidnight = (/** @type {Date} */ date) => date.getHours() + date.getMinutes() === 0;
+  return isMidnight(start) && isMidnight(end) ? start.toLocaleDateString('sv') : `${minute(from)} to ${minute(to).slice(-5)}`;
+}
+
+/** Returns the left edge and the width of a period, in percent of the range. @param {Period} range @param {Period} period */
+function extent(range, { from, to }) {
+  const [left, right] = [from, to].map((at) => Math.min(100, Math.max(0, (100 * (at - range.from)) / (range.to - range.from))));
+  return { left, width: right - left };
+}
+
+/** @param {number} left @param {number} bottom @param {number} width @param {number} height */
+const rectangle = (left, bottom, width, height) => `M${left.toFixed(2)},${(100 - bottom).toFixed(2)}v${-height.toFixed(2)}h${width.toFixed(2)}v${height.toFixed(2)}Z`;
+
+/** Fills the columns of some periods. @param {Period} range @param {Period[]} periods */
+const columns = (range, periods) => periods.map((period) => extent(range, period)).map(({ left, width }) => rectangle(left, 0, width, 100)).join('');
+
+/** @template {Period} Point @param {Chart<Point>} chart @param {number} top the value at the upper edge */
+function bars({ range, points, series }, top) {
+  const paths = series.map(() => '');
+  for (const point of points) {
+    const { left, width } = extent(range, point);
+    let bottom = 0;
+    series.forEach(([valueOf], index) => {
+      const value = valueOf(point);
+      if (!value) return;
+      const height = Math.max(MIN_HEIGHT, (100 * value) / top);
+      paths[index] += rectangle(left + BAR_MARGIN * width, bottom, Math.max(Math.min(MIN_WIDTH, 100 / points.length), (1 - 2 * BAR_MARGIN) * width), height);
+      bottom += height;
     });
-    const area = runs.map((run) => `M${run[0].split(',')[0]},100L${run.join('L')}V100Z`);
-    return [index === 0 && h('path.area', { d: area.join('') }),
-      h(`path.line.series-${index}`, { d: runs.map((run) => `M${run.join('L')}`).join('') })];
-  });
-  /** The values and the marker of the interval under the pointer, or else the values of the last one. */
-  const content = () => {
-    const x = pointers.get(title);
-    const pointed = x === undefined ? undefined : intervals.find(({ to }) => to >= now - span * (1 - x));
-    const shown = pointed ?? last;
-    return [h('h2', {}, title, pointed && h('time.muted', {}, clock(new Date(pointed.to)))),
-      h('p.figure.values', {}, series.map(([valueOf, label], index) => h('span', {}, format(shown && valueOf(shown)), h(`small.series-${index}`, {}, label)))),
+  }
+  return paths.map((d, index) => h(`path.bar.series-${index}`, { d }));
+}
+
+/** A value holds for its period, and a line ends where no value follows. @template {Period} Point @param {Chart<Point>} chart @param {number} top */
+const lines = ({ range, points, series }, top) => series.map(([valueOf], index) => {
+  let [line, area, reachedAt] = ['', '', NaN];
+  for (const point of points) {
+    const value = valueOf(point);
+    if (value === null) continue;
+    const { left, width } = extent(range, point);
+    const height = (100 * value) / top;
+    line += `${point.from === reachedAt ? 'L' : 'M'}${left.toFixed(2)},${(100 - height).toFixed(2)}H${(left + width).toFixed(2)}`;
+    area += rectangle(left, 0, width, height);
+    reachedAt = point.to;
+  }
+  return [index === 0 && h('path.area', { d: area }), h(`path.line.series-${index}`, { d: line })];
+});
+
+/** Returns the point under the pointer, or else the nearest one within its reach. @template {Period} Point @param {Chart<Point>} chart @param {PointerEvent} event */
+function pointAt({ range, points }, { clientX, currentTarget }) {
+  const { left, width } = /** @type {Element} */ (currentTarget).getBoundingClientRect();
+  const msPerPixel = (range.to - range.from) / width;
+  const at = range.from + (clientX - left) * msPerPixel;
+  const distance = (/** @type {Point} */ { from, to }) => Math.max(0, from - at, at - to + 1);
+  return points.filter((point) => distance(point) <= REACH * msPerPixel).sort((a, b) => distance(a) - distance(b)).at(0);
+}
+
+/** Returns the position to which a key moves the choice, or undefined for another key. @param {string} key @param {number} at -1 without a choice @param {number} last */
+const positionAfter = (key, at, last) => ({
+  ArrowLeft: at < 0 ? last : Math.max(0, at - 1), ArrowRight: Math.min(last, at + 1), Home: 0, End: last,
+})[key];
+
+/** @template {Period} Point @param {Chart<Point>} spec */
+export function chart(spec) {
+  const { title, marks, range, points, series, format, summary, caption, shaded = [], link, style = 'plain' } = spec;
+  const valuesOf = (/** @type {Point} */ point) => series.map(([valueOf]) => valueOf(point) ?? 0);
+  const top = ceiling(Math.max(1, ...points.flatMap((point) => (marks === 'bars' ? sum(valuesOf(point)) : valuesOf(point)))));
+  const chosenPoint = () => points.find(({ from, to }) => choice?.title === title && from <= choice.at && choice.at < to);
+
+  /** @param {Point | undefined} point @param {Event} event */
+  const choose = (point, { currentTarget }) => {
+    if (point === chosenPoint()) return;
+    choice = point ? { title, at: point.from } : null;
+    patch(/** @type {Element} */ (/** @type {Element} */ (currentTarget).parentElement), content());
+  };
+  const follow = (/** @type {PointerEvent} */ event) => choose(pointAt(spec, event), event);
+  const handlers = {
+    onpointermove: follow,
+    onpointerdown: follow,
+    // A finger leaves before its click.
+    onpointerleave: (/** @type {PointerEvent} */ event) => (event.pointerType === 'mouse' ? choose(undefined, event) : undefined),
+    onblur: (/** @type {FocusEvent} */ event) => choose(undefined, event),
+    onkeydown: (/** @type {KeyboardEvent} */ event) => {
+      const chosen = chosenPoint();
+      const position = positionAfter(event.key, chosen ? points.indexOf(chosen) : -1, points.length - 1);
+      if (position === undefined || event.altKey || event.metaKey) return;
+      event.preventDefault();
+      choose(points[position], event);
+    },
+  };
+
+  /** @returns {Child} */
+  function content() {
+    const chosen = chosenPoint();
+    const shown = chosen ?? summary;
+    const isPartial = shaded.some(({ from, to }) => from < (chosen ?? range).to && (chosen ?? range).from < to);
+    return [
+      h('div', { 'aria-live': chosen ? 'polite' : 'off' },
+        h('h2', {}, title, h('span.muted', {}, chosen ? periodName(chosen) : caption), isPartial && h('span.badge.plain', {}, 'partial')),
+        h('p.figure.totals', {}, series.map(([valueOf, label], index) => h('span', {}, format(shown && valueOf(shown)), h(`small.series-${index}`, {}, label))))),
       h('div.axis', {}, format(top)),
-      h('svg.chart', { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': `${title} over the last ${duration(span)}`, onpointermove: point, onpointerleave: point },
-        h('path.grid', { d: 'M0,0H100M0,50H100M0,100H100' }), lines(), h('path.marker', { d: pointed ? `M${Math.max(0, 100 - (100 * (now - pointed.to)) / span)},0V100` : '' })),
-      h('div.axis', {}, h('span', {}, `${duration(span)} ago`), h('span', {}, 'now'))];
-  };
-  const point = follow(title, content);
-  return h(`section.card.${style}`, {}, content());
-}
-
-/**
- * Stacks the counts of each hour. The figures are those of the hour under the pointer, or else the totals.
- * @param {string} title @param {Api.TrafficHour[]} hours @param {[Counted, string][]} series the field and the label of each part of a bar
- * @param {string} style the card's class
- */
-export function bars(title, hours, series, style = 'plain') {
-  const sum = (/** @type {number[]} */ values) => values.reduce((a, b) => a + b, 0);
-  const top = ceiling(Math.max(1, ...hours.map((hour) => sum(series.map(([name]) => hour[name])))));
-  const heights = hours.map((hour) => series.map(([name]) => hour[name] && Math.max(MIN_HEIGHT, (100 * hour[name]) / top)));
-  const parts = series.map((_, index) => heights.map((own, at) => (own[index] ? `M${at + 0.1},${100 - sum(own.slice(0, index))}v${-own[index]}h0.8v${own[index]}Z` : '')).join(''));
-  const columns = (/** @type {(hour: Api.TrafficHour) => boolean} */ isShaded) => hours.map((hour, at) => (isShaded(hour) ? `M${at},0h1V100h-1Z` : '')).join('');
-  const minute = (/** @type {number} */ at) => clock(new Date(at)).slice(0, -3);
-  const period = hours.length > 24 ? `last ${hours.length / 24} days` : `last ${hours.length} hours`;
-  const content = () => {
-    const pointed = hours[Math.floor((pointers.get(title) ?? NaN) * hours.length)];
-    const shown = pointed ? [pointed] : hours;
-    return [h('h2', {}, title, pointed ? h('time.muted', {}, `${minute(pointed.from)} to ${minute(pointed.to).slice(-5)}`) : h('span.muted', {}, `${period}, by hour`),
-      shown.some((hour) => hour.partial) && h('span.badge.plain', {}, 'partial')),
-    h('p.figure.totals', {}, series.map(([name, label], index) => h('span', {}, number(sum(shown.map((hour) => hour[name]))), h(`small.series-${index}`, {}, label)))),
-    h('div.axis', {}, number(top)),
-    h('svg.chart', { viewBox: `0 0 ${hours.length} 100`, preserveAspectRatio: 'none', role: 'img', 'aria-label': `${title} per hour over the ${period}`, onpointermove: point, onpointerleave: point },
-      h('path.shade', { d: columns((hour) => hour.partial) }), h('path.area', { d: columns((hour) => hour === pointed) }),
-      h('path.grid', { d: [0, 50, 100].map((y) => `M0,${y}H${hours.length}`).join('') }), parts.map((d, index) => h(`path.bar.series-${index}`, { d }))),
-    h('div.axis.thirds', {}, [0, hours.length / 2].map((at) => h('span', {}, minute(hours[at].from))), h('span', {}, 'now'))];
-  };
-  const point = follow(title, content);
-  return h(`section.card.${style}`, {}, content());
-}
-
-/**
- * Returns the handler that redraws a chart as the pointer moves.
- * @param {string} title @param {() => Child} content @returns {(event: PointerEvent & {currentTarget: Element}) => void}
- */
-function follow(title, content) {
-  return ({ type, clientX, currentTarget }) => {
-    const { left, width } = currentTarget.getBoundingClientRect();
-    pointers.clear();
-    if (type === 'pointermove') pointers.set(title, (clientX - left) / width);
-    patch(/** @type {Element} */ (currentTarget.parentElement), content());
-  };
+      h('a.plot', { href: link && shown && link(shown), tabindex: 0, ...handlers },
+        h('svg.chart', { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': `${title}. The arrow keys choose a time.` },
+          h('path.shade', { d: columns(range, shaded) }), h('path.chosen', { d: columns(range, chosen ? [chosen] : []) }),
+          h('path.grid', { d: 'M0,0H100M0,50H100M0,100H100' }), (marks === 'bars' ? bars : lines)(spec, top))),
+      h('div.axis.thirds', {}, [range.from, (range.from + range.to) / 2, range.to].map((at) => h('span', {}, minute(at)))),
+    ];
+  }
+  return h(`section.card.figure-over-time.${style}`, {}, content());
 }
 
 // A chart that leaves the page gets no `pointerleave`.
-addEventListener('hashchange', () => pointers.clear());
+addEventListener('hashchange', () => {
+  choice = null;
+});

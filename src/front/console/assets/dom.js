@@ -1,7 +1,7 @@
 // Builds and updates DOM nodes. All text on the page passes through `nodes`, and nothing here parses HTML.
 
 const SVG_TAGS = new Set(['svg', 'path']);
-const HANDLERS = ['onclick', 'onchange', 'onsubmit', 'onpointermove', 'onpointerleave'];
+const HANDLERS = ['onclick', 'onchange', 'onsubmit', 'onpointermove', 'onpointerdown', 'onpointerleave', 'onkeydown', 'onblur'];
 /** Control characters other than tab and line feed, and the invisible ones that can hide or reorder text. */
 const INVISIBLE = /(?![\t\n])[\p{Cc}\p{Bidi_Control}\u200b\u2028\u2029\ufeff]/gu;
 

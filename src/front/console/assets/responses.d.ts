@@ -29,6 +29,7 @@ declare namespace Api {
   type ClaimsReport = { leases: number | null; uploads: number; last_error: string | null };
   type Configuration = Record<string, unknown>;
   type CountUnit = "hook" | "event" | "delivery";
+  type CountedUnit = "hooks" | "deliveries" | "attempts";
   type CoveredNodes = { node: string; inherited: Array<string>; elsewhere: Record<string, string>; silent_since?: Record<string, number> };
   type DeadLetterEntry = { id: string; source_id: string; tenant_id: string; seq: number; received_at: number | null; dead_lettered_at: number; size: number; content_type: string | null; event_type: string | null; sink: string; destination: string | null; attempts: number; reason_class: string; reason: string; response: string | null };
   type DeadLetterPage = { total: number; entries: Array<DeadLetterEntry>; next_cursor: string | null };
@@ -60,6 +61,7 @@ declare namespace Api {
   type HistoryDelivery = { sink: string; replayed_to?: string; seq: number; replay_id: string | null; outcome: Outcome; superseded_by?: string; skipped?: boolean; ended_at: number | null; last_error: string | null; attempts: Array<HistoryAttempt> };
   type HistoryEntry = { id: string; seq: number | null; source_id: string; tenant_id: string; received_at: number; event_type: string | null; subpath?: string; dedupe_key: string | null; idempotency_key: string; size: number; verification: Verification | null; outcome: Outcome; deliveries: Array<HistoryDelivery> };
   type HistoryPage = { hooks: Array<HistoryEntry>; next_cursor: string | null; unreadable: Array<Gap>; missing: Array<Gap>; oldest_at: number | null; fleet?: CoveredNodes; discarding_sources?: Array<string>; undecided?: number; without_history?: WithoutHistory; warnings?: Array<string>; scanned_bytes?: number; searched_at: number };
+  type HistoryTraffic = { since: number | null; until: number | null; counted_at: number; time_zone: string; unit: CountedUnit; rows: Array<TrafficRow>; total: TrafficFigures; begins_before_history: boolean; oldest_at: number | null; unreadable: Array<Gap>; missing: Array<Gap>; fleet?: CoveredNodes };
   type HistoryValues = { sources: Array<string>; tenants: Array<string>; event_types: Array<string>; sinks: Array<string> };
   type Hook = { seq: number | null; id: string; source_id: string; tenant_id: string; received_at: number; method: string | null; path: string | null; content_type: string | null; size: number; query: string | null; dedupe_key: string | null; headers: Array<HookHeader>; event_type: string | null; verification: Verification | null; deliveries: Array<ExplainedDelivery>; location: HookStorage; segment: string | null; history: HistoryEntry | null; masked?: Array<string>; as_provider?: AsProvider };
   type HookErase = { id: string; state: HookEraseState; hooks: number; started_at: number; finished_at: number | null; remaining_steps: Array<EraseStep>; last_error: string | null; copies: Array<RemainingCopy> };
@@ -202,10 +204,12 @@ declare namespace Api {
   type TenantQueuePage = { tenants: Array<TenantQueue>; next_cursor: string | null };
   type TenantRateLimit = { tenant: string; rate: number | null; burst: number | null; bytes_rate?: number; bytes_burst?: number; overload_share_percent?: number; source: LimitSource };
   type Time = string;
+  type TrafficFigures = { count: number; first_try: number; retried: number; waiting: number; undelivered: number; other: number; handler_p50_ms: number | null; handler_p95_ms: number | null; delay_p95_ms: number | null };
   type TrafficHour = { from: number; to: number; acks: number; quarantined: number; refused: number; no_source: number; delivered: number; failed: number; partial: boolean };
   type TrafficHours = { hours: Array<TrafficHour> };
   type TrafficInterval = { from: number; to: number; acks: number; p50_ms: number | null; p99_ms: number | null; delivered: number; failed: number; backlog: number | null };
   type TrafficIntervals = { intervals: Array<TrafficInterval> };
+  type TrafficRow = { since?: number; until?: number; source_id?: string; event_type?: string; tenant_id?: string; sink?: string; status?: number; is_rest?: boolean; count: number; first_try: number; retried: number; waiting: number; undelivered: number; other: number; handler_p50_ms: number | null; handler_p95_ms: number | null; delay_p95_ms: number | null };
   type TreeChild = { id: string; parent: string; strategy: string | null; state: string; for_ms: number; restarts: number; downs: number; last_failure: string | null };
   type TrialSource = { sinks?: Array<Record<string, unknown> | null> };
   type TriedSink = { index: number; name: string | null; type: string; selected: boolean; undecided: boolean; reason: string | null; preview?: TemplatePreview };
@@ -249,6 +253,7 @@ declare namespace Api {
     Request extends `POST v1/sinks/pause` ? PausedSinks :
     Request extends `POST v1/sinks/resume` ? PausedSinks :
     Request extends `GET v1/history/values` ? HistoryValues :
+    Request extends `GET v1/history/traffic` ? HistoryTraffic :
     Request extends `GET v1/hooks/${string}` ? Hook :
     Request extends `GET v1/replays/${string}` ? Replay :
     Request extends `PATCH v1/replays/${string}` ? Replay :

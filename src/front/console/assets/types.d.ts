@@ -15,7 +15,31 @@ interface Page {
   kept: Record<string, any>;
 }
 
-type Counted = 'acks' | 'quarantined' | 'refused' | 'no_source' | 'delivered' | 'failed';
+/** A range of Unix milliseconds, without its end. */
+interface Period { from: number; to: number }
+/** The description of a chart over time. */
+interface Chart<Point extends Period> {
+  title: string;
+  /** Stacked bars show counts, and lines show levels. */
+  marks: 'bars' | 'lines';
+  /** The horizontal axis. */
+  range: Period;
+  /** Oldest first. There may be gaps between them. */
+  points: Point[];
+  /** The value and the label of each line, or of each part of a bar. */
+  series: [(point: Point) => number | null, string][];
+  format: (value: number | null | undefined) => string;
+  /** Its figures are shown while no point is chosen. */
+  summary: Point | undefined;
+  /** Describes the summary. */
+  caption?: string;
+  /** The times whose values may be incomplete. */
+  shaded?: Period[];
+  /** The address that a click on a point, or on the summary, opens. */
+  link?: (point: Point) => string;
+  /** The card's class. */
+  style?: string;
+}
 /** The console sets the location `deleted` when a hook disappears while its page is open. */
 type Hook = Omit<Api.Hook, 'location'> & { location: Api.Hook['location'] | 'deleted' };
 /** The fields that a dead letter and a quarantined hook share. They are null in an unreadable row. */

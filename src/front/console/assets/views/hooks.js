@@ -165,7 +165,7 @@ function listing(page, draw, onStart) {
 }
 
 /** @param {string} tone @param {string} title @param {FoundHooks['unreadable']} ranges */
-const uncovered = (tone, title, ranges) => ranges.length > 0 && notice(tone, title, [
+export const uncovered = (tone, title, ranges) => ranges.length > 0 && notice(tone, title, [
   ranges.slice(0, UNREADABLE_SHOWN).map(({ from, to, reason }) => [from ? [time(from), ' to '] : 'Until ', time(to), `: ${reason}`, h('br')]),
   ranges.length > UNREADABLE_SHOWN && `${ranges.length - UNREADABLE_SHOWN} more ranges. Narrow the time range to see them.`]);
 
@@ -221,13 +221,15 @@ function pager({ selection, found }, isFirst) {
     found.next_cursor && h('a', { href: route('hooks', { ...selection, cursor: found.next_cursor }) }, found.hooks.length < PAGE_ROWS ? 'Search older hooks →' : 'Older →')));
 }
 
+/** The filters that history can apply. @param {Partial<Api.HistoryValues> | null} values their suggestions @returns {Field[]} */
+export const historyFields = (values) => [
+  ...RANGE, ['outcome', 'Outcome', OUTCOMES], ['source_id', 'Source', 'any', values?.sources], ['event_type', 'Event type', 'any', values?.event_types],
+  ['sink', 'Sink', 'any', values?.sinks], ['tenant_id', 'Tenant', 'any', values?.tenants], ['status', 'Response status', '503 or 5xx', ['2xx', '4xx', '5xx']],
+];
+
 /** @param {Page} page @param {Partial<Api.HistoryValues> | null} values null without history */
 function recent(page, values) {
-  /** @type {Field[]} */
-  const fields = [
-    ...RANGE, ['outcome', 'Outcome', OUTCOMES], ['source_id', 'Source', 'any', values?.sources], ['event_type', 'Event type', 'any', values?.event_types],
-    ['sink', 'Sink', 'any', values?.sinks], ['tenant_id', 'Tenant', 'any', values?.tenants], ['status', 'Response status', '503 or 5xx', ['2xx', '4xx', '5xx']], ...PAYLOAD,
-  ];
+  const fields = [...historyFields(values), ...PAYLOAD];
   const { q, cursor } = page.query;
   const selection = filterOf(page, [...fields, ['key'], ['text']]);
   // Back shows the same rows, with their current outcomes. Newer hooks would push them down.

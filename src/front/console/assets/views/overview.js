@@ -1,7 +1,7 @@
 // The overview: what needs attention, then whether hooks arrive, are delivered, wait or have failed. The node's speed has its own view.
 
 import { ApiError, get, send } from '../api.js';
-import { bars, chart } from '../chart.js';
+import { chart, sum } from '../chart.js';
 import { h } from '../dom.js';
 import { bytes, count, duration, explain, number, prose, words } from '../format.js';
 import { incidentEntry } from '../incident.js';
@@ -9,6 +9,8 @@ import { badge, card, heading, notice, region, route, stat, table, time } from '
 
 const UNKNOWN = 'Not available';
 const NODES_SHOWN = 10;
+/** A node that started recently has less than an hour to show. */
+const [MIN_SPAN_MS, MAX_SPAN_MS] = [60_000, 3_600_000];
 
 /** The periods of the charts, and their hours. @type {[string, number][]} */
 const PERIODS = [['Hour', 1], ['Day', 24], ['Week', 168]];
@@ -97,15 +99,42 @@ function backupAge(backup) {
   return stat('Backup age', duration(backup.age_ms), `In ${backup.targets.join(' and ')}`);
 }
 
+/**
+ * Draws the node's samples of the last hour. The figures are those of the last sample.
+ * @param {string} title @param {Api.TrafficInterval[]} intervals @param {Chart<Api.TrafficInterval>['format']} format
+ * @param {Chart<Api.TrafficInterval>['series']} series @param {string} [style]
+ */
+function lastHour(title, intervals, format, series, style) {
+  const to = intervals.at(-1)?.to ?? Date.now();
+  const spanMs = Math.min(MAX_SPAN_MS, Math.max(1, Math.ceil((to - (intervals[0]?.from ?? to)) / MIN_SPAN_MS)) * MIN_SPAN_MS);
+  return chart({ title, marks: 'lines', range: { from: to - spanMs, to }, points: intervals, series, format, summary: intervals.at(-1), caption: 'now', style });
+}
+
+/**
+ * Draws the counts of each hour. The figures are their totals.
+ * @param {string} title @param {Api.TrafficHour[]} hours @param {[Exclude<keyof Api.TrafficHour, 'partial'>, string][]} fields @param {string} [style]
+ */
+function byHour(title, hours, fields, style) {
+  const range = { from: hours[0].from, to: hours[hours.length - 1].to };
+  const totals = Object.fromEntries(fields.map(([name]) => [name, sum(hours.map((hour) => hour[name]))]));
+  return chart({
+    title, marks: 'bars', range, points: hours, format: number, style,
+    series: fields.map(([name, label]) => [(hour) => hour[name], label]),
+    summary: { ...hours[0], ...totals },
+    caption: `last ${hours.length > 24 ? `${hours.length / 24} days` : `${hours.length} hours`}, by hour`,
+    shaded: hours.filter((hour) => hour.partial),
+  });
+}
+
 /** @param {Api.TrafficInterval[]} intervals */
 const rates = (intervals) => [
-  chart('Hooks per second', intervals, number, [[perSecond('acks'), 'accepted']]),
-  chart('Delivery attempts per second', intervals, number, [[perSecond('delivered'), 'succeeded'], [perSecond('failed'), 'failed']], 'outcomes')];
+  lastHour('Hooks per second', intervals, number, [[perSecond('acks'), 'accepted']]),
+  lastHour('Delivery attempts per second', intervals, number, [[perSecond('delivered'), 'succeeded'], [perSecond('failed'), 'failed']], 'outcomes')];
 
 /** @param {Api.TrafficHour[]} hours */
 const counts = (hours) => [
-  bars('Hooks', hours, [['acks', 'accepted'], ['quarantined', 'quarantined'], ['refused', 'refused'], ['no_source', 'to no source']]),
-  bars('Delivery attempts', hours, [['delivered', 'succeeded'], ['failed', 'failed']], 'outcomes')];
+  byHour('Hooks', hours, [['acks', 'accepted'], ['quarantined', 'quarantined'], ['refused', 'refused'], ['no_source', 'to no source']]),
+  byHour('Delivery attempts', hours, [['delivered', 'succeeded'], ['failed', 'failed']], 'outcomes')];
 
 /** @param {Page} page @param {boolean} isDirect */
 export function overview(page, isDirect) {
@@ -149,8 +178,8 @@ export function performance(page, isDirect) {
     /** @type {[{intervals: Api.TrafficInterval[]}, Api.ArchiveStatus | null]} */
     const [{ intervals }, archive] = await Promise.all([get('v1/traffic'), get('v1/archive').catch(() => null)]);
     return h('div.grid.wide.charts', {},
-      chart('Ack latency', intervals, duration, [[(own) => own.p50_ms, 'p50'], [(own) => own.p99_ms, 'p99']]),
-      chart(isDirect ? 'In flight' : 'Backlog', intervals, number, [[(own) => own.backlog, isDirect ? 'hooks' : 'deliveries']]),
+      lastHour('Ack latency', intervals, duration, [[(own) => own.p50_ms, 'p50'], [(own) => own.p99_ms, 'p99']]),
+      lastHour(isDirect ? 'In flight' : 'Backlog', intervals, number, [[(own) => own.backlog, isDirect ? 'hooks' : 'deliveries']]),
       isDirect ? stat('Archive lag', 'Off', 'Direct mode stores no hooks') : archiveLag(archive));
   }, 2000);
   return [heading('Performance', 'The time that the node needs to acknowledge a hook, and the work that it has yet to do.'), view.element];
