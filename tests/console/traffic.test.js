@@ -89,8 +89,7 @@ test('the keyboard chooses a bar and opens it', async (t) => {
   const { page, see } = await open(t, node, 'traffic?since=24h');
   await see('by hour');
   await page.getByRole('button', { name: 'Month' }).focus();
-  // The link that removes the filter is between the two.
-  for (const key of ['Tab', 'Tab', 'ArrowLeft']) await page.keyboard.press(key);
+  for (const key of ['Tab', 'ArrowLeft']) await page.keyboard.press(key);
   assert.match(await page.locator('.progress h2').textContent(), /\d\d:00 to \d\d:\d\d/);
 
   await page.keyboard.press('Enter');

@@ -39,7 +39,7 @@ function charts({ rows, total, oldest_at, missing, unreadable }, selection, rang
     link: (/** @type {Period} */ { from, to }) => route('hooks', { ...selection, since: from, until: to - 1 }),
   };
   return h('div.grid.wide.charts', {},
-    chart({ ...shared, title: 'Hooks', caption: `${number(total.count)}, by ${period}`, marks: 'bars', format: number, style: 'progress',
+    chart({ ...shared, title: 'Hooks', caption: `${number(total.count)} in all, by ${period}`, marks: 'bars', format: number, style: 'progress',
       series: OUTCOMES.map(([name, label]) => [(point) => point[name], label.toLowerCase()]) }),
     chart({ ...shared, title: 'Handler latency', caption: `by ${period}`, marks: 'lines', format: duration,
       series: [[(point) => point.handler_p50_ms, 'p50'], [(point) => point.handler_p95_ms, 'p95']] }));
@@ -120,12 +120,12 @@ function withFilters(page, values) {
   const filter = chosen.until ? { since: '0', ...chosen } : { since: DEFAULT_SINCE, ...chosen };
   const view = region(page, () => load(page, filter));
 
-  const ranges = h('div.periods', { role: 'group', 'aria-label': 'Range' }, RANGES.map(([label, since]) => h('button', {
+  const ranges = h('div.actions.periods', { role: 'group', 'aria-label': 'Range' }, RANGES.map(([label, since]) => h('button', {
     'aria-pressed': String(since === filter.since && !chosen.until),
     onclick: () => go(route('traffic', { ...page.query, since, until: null })),
   }, label)));
   const folded = filters('traffic', page, fields, { by: page.query.by });
-  return h('div.stack', {}, filteredHeading('Traffic', 'Each hook counts at the time of its arrival, with the outcome that it has now.', folded, ranges), view.element);
+  return h('div.stack', {}, filteredHeading('Traffic', 'Each hook counts at the time of its arrival, with the outcome that it has now.', folded), ranges, view.element);
 }
 
 /** If the suggestions cannot be read, the count shows the cause. @param {Page} page */
