@@ -4,6 +4,7 @@ pub(crate) mod as_provider;
 mod catch_up;
 mod claim_expiry;
 pub(crate) mod denied_workers;
+mod destinations;
 mod filters;
 mod notify;
 pub(crate) mod preview;
@@ -27,7 +28,7 @@ use ankusa_actors::model::message::with_distinct_ids;
 use ankusa_actors::model::sink_change::SinkSummary;
 use ankusa_actors::model::sink_lineage::SinkLineage;
 use ankusa_actors::model::sink_spec::{SinkAuth, SinkKind, SinkSpec, SinkSpecError};
-use ankusa_actors::model::source::{Protocol, SourceSpec};
+use ankusa_actors::model::source::{Answers, Protocol, SourceSpec};
 use ankusa_actors::model::stored_headers::{StoreHeadersConfig, StoredHeaders};
 use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::ports::{Clock, Events, Sink};
@@ -48,7 +49,7 @@ use crate::config::{
     self, AddedDefaults, Config, ConfigError, ConfigErrors, LifecycleConfig, Role,
 };
 use crate::credentials::CredentialFiles;
-use crate::sinks;
+use crate::sinks::{self, MissingDestination};
 
 /// The settings from the rest of the configuration that apply to every source.
 pub(crate) struct SourceRules {
@@ -130,17 +131,22 @@ impl SourceRules {
         &self.credential_files
     }
 
-    /// Builds one sink. `files` applies only to a source of the configuration.
+    /// Builds one sink, from the `spec` that its `written` form stands for. `files` applies only to a source of the configuration.
     fn sink(
         &self,
+        written: &SinkSpec,
         spec: &SinkSpec,
         origin: SourceOrigin,
         files: CredentialFiles,
         signer: Option<Arc<Resigner>>,
     ) -> Result<Arc<dyn Sink>, SinkSpecError> {
+        if let Some(reference) = written.reference() {
+            return self.referring_sink(reference, spec, signer);
+        }
+
         let routes = self.routes();
         if origin == SourceOrigin::Config {
-            return sinks::build_as(spec, &routes.outbound, Some(files), signer);
+            return sinks::build_as(spec, &routes.outbound, Some(files), signer, None);
         }
 
         // An API-managed source may name only the files in `egress.api_tls_dir`.
@@ -155,7 +161,7 @@ impl SourceRules {
                 SinkSpecError::new(format!("auth.{}", error.key), error.problem)
             })?;
         }
-        sinks::build_as(spec, &routes.outbound, None, signer)
+        sinks::build_as(spec, &routes.outbound, None, signer, None)
     }
 
     /// Returns the smallest `bytes_burst` that a source's rate limit may have.
@@ -215,8 +221,8 @@ impl SourceRules {
         let origin = SourceOrigin::of_key(key);
         let signer = as_provider::signer(source).map(Arc::new);
         for (at, sink) in source.sinks.iter().enumerate() {
-            if let Err(error) = self.sink(sink, origin, CredentialFiles::default(), signer.clone())
-            {
+            let files = CredentialFiles::default();
+            if let Err(error) = self.sink(sink, sink.definition(), origin, files, signer.clone()) {
                 let key = format!("{}.{}", element(&list, at), error.key);
                 errors.push(ConfigError::at(key, error.problem));
             }
@@ -233,7 +239,7 @@ impl SourceRules {
         id: &str,
         body: Map<String, Value>,
     ) -> Result<(Map<String, Value>, AddedDefaults), ConfigErrors> {
-        let defaults = self.reloadable.borrow().source_defaults;
+        let defaults = Arc::clone(&self.reloadable.borrow().source_defaults);
         let mut added = AddedDefaults::default();
         Ok((defaults.expanded(id, body, &mut added)?, added))
     }
@@ -251,7 +257,8 @@ impl SourceRules {
         let is_archive_only =
             body.get("sinks").and_then(Value::as_array).is_some_and(Vec::is_empty);
         let (spec, mut warnings) = config::submitted_source(body)?;
-        let spec = SourceSpec { tenant: tenant.to_owned(), ..spec };
+        let mut spec = SourceSpec { tenant: tenant.to_owned(), ..spec };
+        self.resolve(&mut spec);
         let mut errors = Vec::new();
         self.check("", &spec, &mut errors);
         if spec.sinks.is_empty() && !is_archive_only {
@@ -289,6 +296,10 @@ pub(crate) fn misconfigured(sources: &Sources) -> impl Iterator<Item = (&str, &s
 }
 
 impl BuildSource for SourceRules {
+    fn resolve(&self, spec: &mut SourceSpec) {
+        spec.resolve(&self.destinations().definitions);
+    }
+
     fn describe(&self, source: &StoredSource) -> Option<Value> {
         serde_json::to_value(self.stored(source)).ok()
     }
@@ -343,16 +354,11 @@ impl SourceRules {
         let rate_limit = spec.rate_limit.unwrap_or_default().limits(self.min_burst_bytes(spec));
         let rate_limit = rate_limit.map_err(|error| format!("rate_limit.{error}"))?;
 
-        let mut sinks = Vec::new();
-        for (at, sink) in with_distinct_ids(&spec.sinks).into_iter().enumerate() {
-            let key = element("sinks", at);
-            let sink = self.sink(&sink, origin, files.below(&key), answers.resigner.clone());
-            sinks.push(sink.map_err(|error| format!("{key}.{error}"))?);
-        }
+        answers.selector.set_conflict(conflict);
+        let sinks = self.sinks(spec, origin, files, &mut answers)?;
 
         let stored_headers = StoredHeaders::new(&self.store_headers, spec, &verifier);
         answers.selector.check_stored(&stored_headers);
-        answers.selector.set_conflict(conflict);
         if let Some(header) = stored_headers.kept_token_header() {
             warn!(
                 source = %id,
@@ -380,6 +386,37 @@ impl SourceRules {
             switches: Switches::of(spec),
             lineage: Some(Arc::new(SinkLineage::of(&SinkSummary::of_source(spec)))),
         })
+    }
+
+    /// Builds the sinks of a source. A runtime source must keep accepting hooks whatever has happened to its destination, so
+    /// such an error is only recorded in `answers`.
+    fn sinks(
+        &self,
+        spec: &SourceSpec,
+        origin: SourceOrigin,
+        files: &CredentialFiles,
+        answers: &mut Answers,
+    ) -> Result<Vec<Arc<dyn Sink>>, String> {
+        let mut sinks: Vec<Arc<dyn Sink>> = Vec::new();
+        for (at, definition) in with_distinct_ids(&spec.sinks).iter().enumerate() {
+            let key = element("sinks", at);
+            let signer = answers.resigner.clone();
+            let sink = self.sink(&spec.sinks[at], definition, origin, files.below(&key), signer);
+
+            match (
+                sink.map_err(|error| format!("{key}.{error}")),
+                answers.destinations.get_mut(&at),
+            ) {
+                (Ok(sink), _) => sinks.push(sink),
+                (Err(error), Some(destination)) if origin == SourceOrigin::Api => {
+                    destination.problem = Some(error.clone());
+                    answers.selector.set_conflict(Some(error));
+                    sinks.push(Arc::new(MissingDestination::new(definition.name())));
+                }
+                (Err(error), _) => return Err(error),
+            }
+        }
+        Ok(sinks)
     }
 
     /// Logs each conflict of a stored source's sinks or filters with this configuration, and returns the first.

@@ -9,6 +9,7 @@ mod catch_up;
 mod claims;
 mod copies;
 mod deliveries;
+mod destinations;
 mod dlq;
 mod drain;
 mod dump;

@@ -18,6 +18,7 @@ pub mod catch_up;
 pub mod config;
 pub mod dead_letters;
 pub mod deliveries;
+pub mod destinations;
 pub mod documents;
 pub mod erases;
 pub mod history;

@@ -29,6 +29,7 @@
 
 mod causes;
 mod copies;
+mod customers;
 mod delays;
 mod dependencies;
 mod differences;

@@ -211,38 +211,53 @@ impl fmt::Debug for Source {
 
 /// Every source, by its id.
 #[derive(Clone, Debug, Default)]
-pub struct Sources(BTreeMap<String, Arc<Source>>);
+pub struct Sources {
+    by_id: BTreeMap<String, Arc<Source>>,
+    /// By name. Only the sources of the configuration come with them.
+    pub destinations: BTreeMap<String, DestinationAddress>,
+}
+
+/// The place to which a destination delivers. It contains no secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DestinationAddress {
+    /// See [`Sink::kind`].
+    pub kind: &'static str,
+    /// See [`Sink::destination`].
+    pub server: Option<String>,
+    /// See [`Selector::address`].
+    pub digest: u16,
+}
 
 impl Sources {
     pub fn get(&self, id: &str) -> Option<&Arc<Source>> {
-        self.0.get(id)
+        self.by_id.get(id)
     }
 
     /// Iterates in id order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Source>> {
-        self.0.values()
+        self.by_id.values()
     }
 
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.by_id.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_id.is_empty()
     }
 }
 
 impl FromIterator<Source> for Sources {
     /// If two sources have the same id, the later one wins.
     fn from_iter<I: IntoIterator<Item = Source>>(sources: I) -> Self {
-        let by_id = |source: Source| (source.id.clone(), Arc::new(source));
-        Self(sources.into_iter().map(by_id).collect())
+        sources.into_iter().map(Arc::new).collect()
     }
 }
 
 impl FromIterator<Arc<Source>> for Sources {
     fn from_iter<I: IntoIterator<Item = Arc<Source>>>(sources: I) -> Self {
-        Self(sources.into_iter().map(|source| (source.id.clone(), source)).collect())
+        let by_id = sources.into_iter().map(|source| (source.id.clone(), source)).collect();
+        Self { by_id, destinations: BTreeMap::new() }
     }
 }
 
@@ -340,10 +355,10 @@ impl SourceSet {
     /// Adds, replaces or removes a readable API-managed source.
     fn set_stored(&mut self, name: &SourceName, source: Option<&Arc<StoredSource>>) {
         if let Some(stored) = source {
-            self.sources.0.insert(name.source_id(), Arc::clone(&stored.source));
+            self.sources.by_id.insert(name.source_id(), Arc::clone(&stored.source));
             self.stored.insert(name.clone(), Arc::clone(stored));
         } else {
-            self.sources.0.remove(&name.source_id());
+            self.sources.by_id.remove(&name.source_id());
             self.stored.remove(name);
         }
 
@@ -360,6 +375,9 @@ pub trait BuildSource: Send + Sync + 'static {
     /// # Errors
     /// A human-readable description of the problems in the spec. It never contains a secret.
     fn build(&self, id: &str, spec: &SourceSpec) -> Result<Source, String>;
+
+    /// Completes the sinks of a stored spec that refer to destinations.
+    fn resolve(&self, _spec: &mut SourceSpec) {}
 
     /// The source as the admin API shows it, without secrets, for its lifecycle events.
     fn describe(&self, _source: &StoredSource) -> Option<serde_json::Value> {

@@ -52,6 +52,12 @@ impl ConfigFile {
         Config::load_with_warnings(self.path(), &Environment::of_the_process()).map_err(invalid)
     }
 
+    /// Like [`Self::load_with_warnings`], only to check the file. See [`Needs::AllThatExists`].
+    pub(super) fn load_without_secrets(&self) -> Result<(Config, Vec<String>), ExitCode> {
+        Config::load_for(Needs::AllThatExists, self.path(), &Environment::of_the_process())
+            .map_err(invalid)
+    }
+
     /// Like [`Self::load`], for an offline command. It works without the secrets that the command does not use. The
     /// node may have overrides that this process lacks, so it prints the locations that the command will use. Root
     /// then creates files [as the node's user](node_user), so no thread may have been started.

@@ -27,6 +27,9 @@ pub(super) struct CheckArgs {
     /// Also check the file and this host against the production checklist. Exits 1 if hooks could be lost
     #[arg(long)]
     production: bool,
+    /// Check the file where its variables and files are missing, as in CI. Lists the keys that it cannot check
+    #[arg(long, conflicts_with_all = ["production", "test_notify"])]
+    without_secrets: bool,
     /// Also send a test message to each URL of health.notify. Exits 1 if one does not confirm it
     #[arg(long, conflicts_with = "report")]
     test_notify: bool,
@@ -49,6 +52,9 @@ pub(super) struct CheckArgs {
 }
 
 pub(super) fn run(args: &CheckArgs) -> ExitCode {
+    if args.without_secrets {
+        return run_without_secrets(args);
+    }
     let (config, of_file) = match args.config.load_with_warnings() {
         Ok(loaded) => loaded,
         Err(code) => return code,
@@ -80,6 +86,28 @@ pub(super) fn run(args: &CheckArgs) -> ExitCode {
     } else {
         print_result(&format!("config OK: {}\n", summary(&config)))
     }
+}
+
+/// Leaves out the checks of this host, which is not the node's.
+fn run_without_secrets(args: &CheckArgs) -> ExitCode {
+    let (config, of_file) = match args.config.load_without_secrets() {
+        Ok(loaded) => loaded,
+        Err(code) => return code,
+    };
+
+    for missing in &config.unexpanded {
+        print_error(format_args!("skipped: {missing}"));
+    }
+    let warnings = of_file.into_iter().chain(config.warnings());
+    for warning in warnings.filter(|warning| !config.is_about_unexpanded(warning)) {
+        print_error(format_args!("warning: {warning}"));
+    }
+
+    if !args.hook.is_empty() {
+        return trial::run(&config, args);
+    }
+    let skipped = config.unexpanded.len();
+    print_result(&format!("config OK: {} skipped={skipped}\n", summary(&config)))
 }
 
 /// Returns the warnings that `start` also logs before it opens anything.

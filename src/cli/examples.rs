@@ -64,6 +64,7 @@ ankusa ctl tenants erase acme --dry-run
 ankusa ctl tenants erase-status acme
 ankusa ctl deliveries --source stripe --state scheduled
 ankusa ctl sinks list --source stripe
+ankusa ctl sinks destinations
 ankusa ctl sinks pause --source stripe --sink worker
 ankusa ctl sinks resume --source stripe --sink worker
 ankusa ctl resend evt_123
@@ -88,6 +89,7 @@ ankusa ctl quarantine purge --source stripe --until 7d --dry-run
 ankusa ctl sources list default
 ankusa ctl sources get acme stripe
 ankusa ctl sources put acme stripe source.yml
+ankusa ctl sources patch acme stripe change.yml
 ankusa ctl sources delete acme stripe --dry-run
 ankusa ctl secrets rewrap --dry-run
 ankusa ctl routes list

@@ -119,11 +119,14 @@ fn section(pattern: &str, descriptions: &BTreeMap<String, String>) -> Value {
         schema["type"] = json!(["object", "boolean", "string", "null"]);
         schema["pattern"] = leaf(pattern, Kind::Flag)["pattern"].clone();
     }
-    if pattern.ends_with(".sinks[]") {
+    if schema::is_sink(pattern) {
         add_other_forms(&mut schema["properties"]);
-        // `url` implies the type.
+
+        // The last two imply the type.
+        let mut choices = vec!["type", "url", "destination"];
+        choices.retain(|name| schema["properties"].get(name).is_some());
         schema["type"] = json!("object");
-        schema["anyOf"] = json!([{"required": ["type"]}, {"required": ["url"]}]);
+        schema["anyOf"] = choices.into_iter().map(|name| json!({"required": [name]})).collect();
     }
     if pattern == SOURCE {
         add_provider_forms(&mut schema);

@@ -13,8 +13,11 @@ pub(crate) fn element(parent: &str, at: usize) -> String {
     format!("{parent}[{at}]")
 }
 
-/// Returns the part of `key` inside a sink: `auth.token` for `sources.a.sinks[0].auth.token`.
+/// Returns the part of `key` inside a sink: `auth.token` for `sources.a.sinks[0].auth.token` or `destinations.a.auth.token`.
 pub(super) fn within_sink(key: &str) -> Option<&str> {
+    if let Some(destination) = key.strip_prefix("destinations.") {
+        return Some(destination.split_once('.')?.1);
+    }
     let (_source, rest) = key.split_once(".sinks[")?;
     let (_index, name) = rest.split_once("].")?;
     Some(name)

@@ -11,6 +11,7 @@ mod error;
 mod json_schema;
 pub(crate) mod key;
 mod load;
+mod patch;
 mod redact;
 pub(crate) mod reloadable;
 pub mod schema;
@@ -29,6 +30,7 @@ use ankusa_actors::edge::{QuarantineConfig, RateLimitsConfig};
 use ankusa_actors::health::HealthSettings;
 use ankusa_actors::history::HistoryConfig;
 use ankusa_actors::model::archive::Codecs;
+use ankusa_actors::model::sink_spec::SinkSpec;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::ports::BlobScope;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
@@ -54,6 +56,7 @@ pub(crate) use load::needs::Needs;
 pub(crate) use load::placeholder::{add_causes, is_assignment};
 pub(crate) use load::shape::number::per_second;
 pub(crate) use load::written_text;
+pub(crate) use patch::patched_source;
 pub use redact::{REDACTED, Secret, redacted};
 pub(crate) use redact::{keep_secrets, redacted_source};
 pub use sections::admin::{AdminConfig, TokenConfig};
@@ -144,6 +147,8 @@ pub struct Config {
     pub intake: IntakeConfig,
     pub backup: BackupConfig,
     pub claim_check: ClaimCheckConfig,
+    /// The definitions that sinks refer to, by name.
+    pub destinations: BTreeMap<String, SinkSpec>,
     /// The sources, by id.
     pub sources: BTreeMap<String, SourceSpec>,
     /// Not a key: the ids of the sources that have no sink, although the file does not have `sinks: []` for them.
@@ -200,6 +205,7 @@ impl Default for Config {
             intake: IntakeConfig::default(),
             backup: BackupConfig::default(),
             claim_check: ClaimCheckConfig::default(),
+            destinations: BTreeMap::new(),
             sources: BTreeMap::new(),
             sources_lacking_sinks: BTreeSet::new(),
             unexpanded: Vec::new(),

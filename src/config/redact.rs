@@ -3,7 +3,7 @@
 use std::fmt;
 
 pub use ankusa_actors::model::secret_fields::REDACTED;
-use ankusa_actors::model::secret_fields::{redact as redact_source, redacted_url};
+use ankusa_actors::model::secret_fields::{redact as redact_source, redact_sink, redacted_url};
 use ankusa_actors::model::source::SourceSpec;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -33,7 +33,8 @@ const SHOWN_OF_STORES: &[&str] = &[
 ];
 
 /// The keys that determine the server that receives a sink's secrets.
-const SERVER_KEYS: [&str; 5] = ["url", "brokers", "servers", "queue_url", "endpoint"];
+const SERVER_KEYS: [&str; 6] =
+    ["destination", "url", "brokers", "servers", "queue_url", "endpoint"];
 
 /// A string that `Debug` and `Serialize` redact.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
@@ -75,6 +76,9 @@ pub fn redacted(config: &Config) -> Value {
         for source in sources.values_mut() {
             redact_source(source);
         }
+    }
+    if let Some(Value::Object(destinations)) = json.get_mut("destinations") {
+        destinations.values_mut().for_each(redact_sink);
     }
     if let Some(lifecycle) = json.get_mut("lifecycle") {
         redact_source(lifecycle);
@@ -181,7 +185,9 @@ fn adds_as_provider(submitted: &Value, shown: &Value, actual: &Value) -> bool {
     // Validation accepts one sink without a list, and other spellings of `true`.
     let submitted = submitted.as_array().map_or(std::slice::from_ref(submitted), Vec::as_slice);
     submitted.iter().enumerate().any(|(at, sink)| {
-        if matches!(sink["as_provider"], Value::Null | Value::Bool(false)) {
+        // Only the operator's file decides where a destination is.
+        let is_reference = sink["destination"].is_string();
+        if is_reference || matches!(sink["as_provider"], Value::Null | Value::Bool(false)) {
             return false;
         }
         match stored_sink(submitted, at, shown, actual) {
@@ -232,7 +238,25 @@ fn restore(given: &mut Value, shown: &Value, actual: &Value) {
         }
     } else if given == shown {
         given.clone_from(actual);
+    } else if let Value::Array(secrets) = given
+        && shown == REDACTED
+    {
+        *secrets = with_stored_secrets(secrets, actual);
     }
+}
+
+/// Replaces the redaction in a list of secrets by all the `stored` ones. A repeated request adds no secret twice.
+fn with_stored_secrets(given: &[Value], stored: &Value) -> Vec<Value> {
+    let stored = stored.as_array().map_or(std::slice::from_ref(stored), Vec::as_slice);
+    let mut secrets = Vec::new();
+    for secret in given {
+        if secret == REDACTED {
+            secrets.extend(stored.iter().filter(|old| !given.contains(old)).cloned());
+        } else {
+            secrets.push(secret.clone());
+        }
+    }
+    secrets
 }
 
 /// Whether the secrets of a submitted `auth` would go to the same token endpoint as before.

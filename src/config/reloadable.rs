@@ -65,11 +65,14 @@ pub(crate) const LIFETIMES: &[Reloadable] = &[
     ("backup.keep_days", |to, from| to.backup.keep_days = from.backup.keep_days),
 ];
 
-/// The section of which a reload reports each changed source.
-const SOURCES: &[Reloadable] = &[("sources", |to, from| {
-    to.sources.clone_from(&from.sources);
-    to.added_defaults.clone_from(&from.added_defaults);
-})];
+/// The sections of which a reload reports each changed entry.
+const SOURCES: &[Reloadable] = &[
+    ("destinations", |to, from| to.destinations.clone_from(&from.destinations)),
+    ("sources", |to, from| {
+        to.sources.clone_from(&from.sources);
+        to.added_defaults.clone_from(&from.added_defaults);
+    }),
+];
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Reloadable> {
     SETTINGS.iter().chain(LIFETIMES).chain(SOURCES)

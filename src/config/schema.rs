@@ -3,6 +3,7 @@
 //! The file is validated against this table before serde sees it, so that all errors are reported together and in one
 //! format. `tests/config/file.rs` checks that the table, the structs and `config/reference.yml` agree.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use ankusa_actors::model::rate_limit::{MAX_BYTES_BURST, MAX_BYTES_RATE, MAX_HOOKS};
@@ -107,20 +108,31 @@ pub(super) fn place(pattern: &str) -> Place {
         return Place::Section;
     }
 
-    // The table has only leaves. What follows `pattern` in the key of a leaf shows what kind of place it is.
-    let below = KEYS.iter().filter_map(|(key, kind)| Some((key.strip_prefix(pattern)?, *kind)));
-    for (rest, kind) in below {
-        if rest.is_empty() {
-            return Place::Leaf(kind);
-        } else if rest.starts_with(".*") {
-            return Place::Map;
-        } else if rest.starts_with('.') {
-            return Place::Section;
-        } else if rest.starts_with("[]") {
-            return Place::List;
+    let of_elixir = || super::elixir::key_error(pattern).map_or(Place::Unknown, Place::Elixir);
+    PLACES.get(pattern).copied().unwrap_or_else(of_elixir)
+}
+
+/// The leaves, and all that contains them. What follows a container in the key of a leaf shows what kind of place it is.
+static PLACES: LazyLock<BTreeMap<&str, Place>> = LazyLock::new(|| {
+    let mut places = BTreeMap::new();
+    for (key, kind) in KEYS.iter() {
+        for (at, _) in key.match_indices(['.', '[']) {
+            let (container, rest) = key.split_at(at);
+            let place = match rest.as_bytes() {
+                [b'.', b'*', ..] => Place::Map,
+                [b'.', ..] => Place::Section,
+                _ => Place::List,
+            };
+            places.entry(container).or_insert(place);
         }
+        places.entry(key.as_str()).or_insert(Place::Leaf(*kind));
     }
-    super::elixir::key_error(pattern).map_or(Place::Unknown, Place::Elixir)
+    places
+});
+
+/// Whether the mapping at `pattern` has the keys of a sink.
+pub(super) fn is_sink(pattern: &str) -> bool {
+    pattern.ends_with(".sinks[]") || pattern == DESTINATION
 }
 
 /// Returns the key names of a section, in table order.
@@ -148,6 +160,9 @@ pub(super) const HISTORY: &str = "history";
 
 /// The pattern of one source.
 pub(super) const SOURCE: &str = "sources.*";
+
+/// The pattern of one destination.
+pub(super) const DESTINATION: &str = "destinations.*";
 
 /// The keys of a source with a provider that can also be `false`, which turns their default off.
 pub(super) const PROVIDER_SWITCHES: [&str; 6] =

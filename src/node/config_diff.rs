@@ -1,6 +1,6 @@
 //! Compares two configurations, and decides which differences a reload can apply.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::config::key::child;
 use crate::config::reloadable::{LIFETIMES, SETTINGS, all, copied};
 
-/// Returns the changed keys that a reload applies. A source counts as one key.
+/// Returns the changed keys that a reload applies. A source or a destination counts as one key.
 pub(super) fn reloadable(old: &Config, new: &Config) -> Vec<String> {
     let mut keys = Vec::new();
 
@@ -23,13 +23,19 @@ pub(super) fn reloadable(old: &Config, new: &Config) -> Vec<String> {
     // Lifetimes are reported by their innermost keys.
     collect_differences("", &old.to_json(), &copied(old, new, LIFETIMES).to_json(), &mut keys);
 
-    let ids: BTreeSet<&String> = old.sources.keys().chain(new.sources.keys()).collect();
-    for id in ids {
-        if old.sources.get(id) != new.sources.get(id) {
-            keys.push(child("sources", id));
-        }
-    }
+    keys.extend(changed_entries("destinations", &old.destinations, &new.destinations));
+    keys.extend(changed_entries("sources", &old.sources, &new.sources));
     keys
+}
+
+fn changed_entries<T: PartialEq>(
+    section: &str,
+    old: &BTreeMap<String, T>,
+    new: &BTreeMap<String, T>,
+) -> Vec<String> {
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    let changed = names.into_iter().filter(|name| old.get(*name) != new.get(*name));
+    changed.map(|name| child(section, name)).collect()
 }
 
 /// Returns the changed keys that need a restart: all that are not [`reloadable`].

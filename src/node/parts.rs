@@ -182,7 +182,10 @@ pub(super) fn sources(
             None => source,
         })
     };
-    let configured = config.sources.iter().map(source).collect::<Result<Sources, _>>()?;
+    let mut configured = config.sources.iter().map(source).collect::<Result<Sources, _>>()?;
+    configured.destinations = rules.destination_addresses().map_err(|errors| {
+        SetupError::Source { key: "destinations".to_owned(), problem: errors.to_string() }
+    })?;
 
     let store = match config.source_store.kind {
         SourceStoreType::Static => None,

@@ -2,12 +2,15 @@
 //!
 //! A reload first does everything that can fail or wait: it reads and validates the file, builds the changed sources and
 //! checks their pending deliveries. It then publishes the result without an await, so it is never partly applied. All that
-//! it publishes is held by handles that outlive the actors, so no restart brings an earlier configuration back.
+//! it publishes is held by handles that outlive the actors, so no restart brings an earlier configuration back. A dry
+//! run is the first half alone, so it refuses exactly the files that the reload would.
 //!
 //! * **Owns:** the active configuration, which it publishes on a watch channel.
 //! * **Talks to:** the source table, the source store, the rate limits, the authorizer, the log filter, the metrics, the notifier
 //!   and Audit; reads the store.
 //! * **Supervised by:** `front`, one_for_one, so that a reload works while the core is down.
+
+mod runtime_sources;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,12 +19,12 @@ use std::time::Duration;
 use ankusa_actors::admin::Admin;
 use ankusa_actors::audit::AuditHandle;
 use ankusa_actors::lifecycle::LifecycleSink;
-use ankusa_actors::model::audit::Entry;
+use ankusa_actors::model::audit::{Caller, Entry};
 use ankusa_actors::model::sink_change::{SinkChange, SinkEffect, SinkSummary};
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::monitor::ReportChannels;
 use ankusa_actors::notify::NotifySetup;
-use ankusa_actors::sources::{BuildSource, SourceTable, Sources};
+use ankusa_actors::sources::{SourceTable, Sources};
 use ankusa_actors::supervision::told_to_crash;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use serde_json::json;
@@ -31,7 +34,8 @@ use tokio::time::timeout;
 use tracing::{error, info, warn};
 
 use super::{config_diff, parts, sink_history};
-use crate::config::key::child;
+use crate::config::key::{child, is_within};
+use crate::config::sections::destinations;
 use crate::config::{Config, Environment, SourceStoreType};
 use crate::front::api::auth::Authorizer;
 use crate::front::api::reload::{ReloadError, Reloaded, ReloaderMsg};
@@ -69,6 +73,8 @@ struct PreparedReload {
     lifecycle: Option<Vec<LifecycleSink>>,
     /// `None` if nothing that it depends on has changed.
     notify: Option<NotifySetup>,
+    /// The `egress` rules or the destinations have changed.
+    affects_runtime_sources: bool,
     warnings: Vec<String>,
 }
 
@@ -87,8 +93,25 @@ impl Actor for Reloader {
         message: ReloaderMsg,
         (): &mut (),
     ) -> Result<(), ActorProcessingErr> {
-        let ReloaderMsg::Reload { force, caller, reply } = message else { told_to_crash() };
+        match message {
+            ReloaderMsg::Reload { force, caller, reply } => {
+                let _ = reply.send(self.reload_and_report(force, caller).await);
+            }
+            ReloaderMsg::DryRun { force, reply } => {
+                let _ = reply.send(self.dry_run(force).await);
+            }
+            ReloaderMsg::Crash => told_to_crash(),
+        }
+        Ok(())
+    }
+}
 
+impl Reloader {
+    async fn reload_and_report(
+        &self,
+        force: bool,
+        caller: Caller,
+    ) -> Result<Reloaded, ReloadError> {
         let entry = Entry::new("config.reload", "config").detail(json!({"force": force}));
         let pending = self.audit.on_behalf_of(caller).begin(entry).await;
         let result = self.reload(force).await;
@@ -106,21 +129,29 @@ impl Actor for Reloader {
             }
             Err(why) => error!("configuration reload failed; nothing was changed: {why}"),
         }
-        let _ = reply.send(result);
-        Ok(())
+        result
     }
-}
 
-impl Reloader {
+    async fn dry_run(&self, force: bool) -> Result<Reloaded, ReloadError> {
+        let old = Arc::clone(&self.active.borrow());
+        let PreparedReload { config, mut warnings, .. } = self.prepare_in_time(&old, force).await?;
+        warnings.extend(denied_worker_warnings(&old, &config).await);
+        Ok(Reloaded { changed: self.changed_keys(&old, &config), warnings })
+    }
+
     async fn reload(&self, force: bool) -> Result<Reloaded, ReloadError> {
         // Everything that can fail comes first.
         let old = Arc::clone(&self.active.borrow());
-        let prepared = timeout(PREPARE_WITHIN, self.prepare(&old, force)).await;
-        let timed_out = ReloadError::Unavailable("reading the files or the queue timed out");
-        let PreparedReload { config, rules, sources, lifecycle, notify, mut warnings } =
-            prepared.map_err(|_| timed_out)??;
-        let mut changed = config_diff::reloadable(&old, &config);
-        changed.extend(self.rotated_keys(&old, &config));
+        let PreparedReload {
+            config,
+            rules,
+            sources,
+            lifecycle,
+            notify,
+            affects_runtime_sources,
+            mut warnings,
+        } = self.prepare_in_time(&old, force).await?;
+        let changed = self.changed_keys(&old, &config);
 
         // Publish without an await, so that the reload is never partly applied.
         // The metrics must know a source before its first hook.
@@ -138,23 +169,29 @@ impl Reloader {
         self.active.send_replace(Arc::clone(&config));
 
         // The reload has succeeded, so a failure of the rest is only a warning.
-        if old.egress != config.egress
+        if affects_runtime_sources
             && config.source_store.kind != SourceStoreType::Static
             && timeout(PREPARE_WITHIN, self.admin.rebuild_stored_sources()).await != Ok(true)
         {
-            let text = "egress: the source store does not respond, so runtime sources may keep the previous rules until a restart";
+            let text = "the source store does not respond, so runtime sources may keep the previous egress rules and \
+                        destinations until a restart";
             warnings.push(text.to_owned());
         }
-
-        let has_changed =
-            |id: &str| old.egress != config.egress || old.sources.get(id) != config.sources.get(id);
-        let denied = denied_workers::find(&config, &SystemLookup, has_changed).await;
-        warnings.extend(denied.iter().map(|worker| format!("{}: {}", worker.key, worker.message)));
+        warnings.extend(denied_worker_warnings(&old, &config).await);
 
         // The record logs its own errors.
         let _ =
             timeout(PREPARE_WITHIN, spawn_blocking(move || sink_history::record(&config))).await;
         Ok(Reloaded { changed, warnings })
+    }
+
+    async fn prepare_in_time(
+        &self,
+        old: &Arc<Config>,
+        force: bool,
+    ) -> Result<PreparedReload, ReloadError> {
+        let timed_out = ReloadError::Unavailable("reading the files or the queue timed out");
+        timeout(PREPARE_WITHIN, self.prepare(old, force)).await.map_err(|_| timed_out)?
     }
 
     /// Loads the file, and checks the effect of its sinks on the pending deliveries.
@@ -204,13 +241,16 @@ impl Reloader {
         self.admin.sink_effects(id, &change).await.map_err(ReloadError::Queue)
     }
 
-    /// Returns the credentials outside `sources` whose files have changed.
-    fn rotated_keys(&self, old: &Config, new: &Config) -> Vec<String> {
+    /// Returns the changed settings, and the other credentials whose files have changed.
+    fn changed_keys(&self, old: &Config, new: &Config) -> Vec<String> {
         let files = self.rules.credential_files();
         let before = files.rotated_in(&old.credential_files);
         let mut after = files.rotated_in(&new.credential_files);
-        after.retain(|key, value| !key.starts_with("sources.") && before.get(key) != Some(value));
-        after.into_keys().collect()
+        after.retain(|key, value| {
+            let is_of_sink = is_within(key, "sources") || is_within(key, destinations::KEY);
+            !is_of_sink && before.get(key) != Some(value)
+        });
+        config_diff::reloadable(old, new).into_iter().chain(after.into_keys()).collect()
     }
 
     /// Reads the file and builds its sources. Blocks.
@@ -244,13 +284,16 @@ impl Reloader {
             .rules
             .reloaded(&config)
             .map_err(|error| ReloadError::Invalid(error.to_string()))?;
+        let affects_runtime_sources =
+            old.egress != config.egress || !has_same_destinations(old, &config);
+        if affects_runtime_sources {
+            warnings.extend(self.check_runtime_sources(&rules, force)?);
+        }
+
         let mut lifecycle = None;
-        if old.egress != config.egress {
-            warnings.extend(self.denied_runtime_sources(&rules, force)?);
-            if let Some(section) = &old.lifecycle {
-                let sinks = parts::lifecycle_sinks(section, &rules);
-                lifecycle = Some(sinks.map_err(|error| ReloadError::Invalid(error.to_string()))?);
-            }
+        if let Some(section) = old.lifecycle.as_ref().filter(|_| old.egress != config.egress) {
+            let sinks = parts::lifecycle_sinks(section, &rules);
+            lifecycle = Some(sinks.map_err(|error| ReloadError::Invalid(error.to_string()))?);
         }
 
         let mut notify = None;
@@ -263,11 +306,20 @@ impl Reloader {
         }
 
         let sources = self.build_sources(old, &config, &rules)?;
-        Ok(PreparedReload { config: Arc::new(config), rules, sources, lifecycle, notify, warnings })
+        let config = Arc::new(config);
+        Ok(PreparedReload {
+            config,
+            rules,
+            sources,
+            lifecycle,
+            notify,
+            affects_runtime_sources,
+            warnings,
+        })
     }
 
-    /// Builds the sources of `new`. Reuses a running source, unless it or the egress rules have changed, or the start has withheld
-    /// one of its roles.
+    /// Builds the sources of `new`. Reuses a running source, unless it, its destination or the egress rules have changed, or
+    /// the start has withheld one of its roles.
     fn build_sources(
         &self,
         old: &Config,
@@ -276,6 +328,7 @@ impl Reloader {
     ) -> Result<Sources, ReloadError> {
         let running = self.sources.now();
         let is_same_egress = old.egress == new.egress;
+        let has_same_destinations = has_same_destinations(old, new);
 
         let build = |(id, spec): (&String, &SourceSpec)| {
             let key = child("sources", id);
@@ -285,6 +338,7 @@ impl Reloader {
                 old.sources.get(id) == Some(spec) && old_files.templates() == files.templates();
             if is_same
                 && is_same_egress
+                && (has_same_destinations || spec.references().next().is_none())
                 && let Some(unchanged) = running.sources.get(id)
                 && unchanged.selector().conflict().is_none()
             {
@@ -296,33 +350,42 @@ impl Reloader {
                 Err(error) => Err(ReloadError::Invalid(format!("sources.{id}.{error}"))),
             }
         };
-        new.sources.iter().map(build).collect()
+        let mut sources = new.sources.iter().map(build).collect::<Result<Sources, _>>()?;
+        let addresses = rules.destination_addresses();
+        sources.destinations =
+            addresses.map_err(|errors| ReloadError::Invalid(errors.to_string()))?;
+        Ok(sources)
     }
 
     /// Finds the runtime sources that `rules` make unusable. They are an error, or with `force` a warning.
-    fn denied_runtime_sources(
+    fn check_runtime_sources(
         &self,
         rules: &SourceRules,
         force: bool,
-    ) -> Result<Option<String>, ReloadError> {
-        let running = self.sources.now();
-        let mut denied = running.stored.values().filter_map(|stored| {
-            let id = &stored.source.id;
-            rules.build(id, &stored.spec).err().map(|why| format!("{id} ({why})"))
-        });
-        let Some(first) = denied.next() else { return Ok(None) };
-
-        let text = format!(
-            "egress: with these rules, the hooks of the runtime source {first} and of {} more get 503",
-            denied.count()
-        );
-        if force {
-            return Ok(Some(text));
+    ) -> Result<Vec<String>, ReloadError> {
+        let problems = runtime_sources::broken_by(rules, &self.sources.now());
+        if force || problems.is_empty() {
+            return Ok(problems);
         }
         Err(ReloadError::Invalid(format!(
-            "{text}; change those sources first, or force the reload"
+            "{}; change those sources first, or force the reload",
+            problems.join("; ")
         )))
     }
+}
+
+fn has_same_destinations(old: &Config, new: &Config) -> bool {
+    let [old_files, new_files] =
+        [old, new].map(|config| config.credential_files.below(destinations::KEY));
+    old.resolvable_destinations() == new.resolvable_destinations()
+        && old_files.templates() == new_files.templates()
+}
+
+async fn denied_worker_warnings(old: &Config, new: &Config) -> Vec<String> {
+    let has_changed =
+        |id: &str| old.egress != new.egress || old.sources.get(id) != new.sources.get(id);
+    let denied = denied_workers::find(new, &SystemLookup, has_changed).await;
+    denied.iter().map(|worker| format!("{}: {}", worker.key, worker.message)).collect()
 }
 
 /// Returns the configuration in `file`, and its warnings.

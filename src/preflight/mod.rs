@@ -10,7 +10,7 @@ use std::sync::Arc;
 use ankusa_actors::model::sink_spec::BrokerSinkSpec;
 use ankusa_actors::ports::Clock;
 
-use crate::config::key::child;
+use crate::config::key::{child, is_within};
 use crate::config::sections::sources::{check_id, check_spec, report_lacking_sinks};
 use crate::config::sections::{self, AdapterChecks};
 use crate::config::{
@@ -70,15 +70,30 @@ impl Config {
         origin: TextOrigin<'_>,
         environment: &Environment,
     ) -> Result<(Self, Vec<String>), ConfigErrors> {
-        let (config, warnings) = Self::parse_keys(text, origin, environment, needs)?;
+        let (mut config, warnings) = Self::parse_keys(text, origin, environment, needs)?;
         let checked = sections::check(&config, &Preflight { config: &config, environment });
 
         // An error in a key that the caller does not use is ignored.
         let mut errors = checked.err().map(ConfigErrors::into_vec).unwrap_or_default();
         errors.retain(|error| needs.covers(error.key()));
+        if needs == Needs::AllThatExists {
+            config.skip_errors_of_missing(&mut errors);
+        }
         config::add_causes(&mut errors, &warnings);
         let errors = errors.into_iter().map(|error| config.added_defaults.attributed(error));
         ConfigErrors::none_of(errors.collect()).map(|()| (config, warnings))
+    }
+
+    /// Removes the errors of the keys whose references are missing. Those of certificates and keys in files count as missing too.
+    fn skip_errors_of_missing(&mut self, errors: &mut Vec<ConfigError>) {
+        errors.retain(|error| !self.is_about_unexpanded(&error.to_string()));
+        self.unexpanded.extend(errors.extract_if(.., |error| error.key().ends_with("_file")));
+    }
+
+    /// Whether an error or a warning names a key whose reference was not expanded.
+    pub(crate) fn is_about_unexpanded(&self, message: &str) -> bool {
+        let mut keys = message.split([' ', ':']);
+        keys.any(|key| self.unexpanded.iter().any(|missing| is_within(key, missing.key())))
     }
 
     /// Like [`Self::checked`], in a shell that may lack the node's variables. Returns the errors of the checks instead of
@@ -147,6 +162,15 @@ impl AdapterChecks for Preflight<'_> {
             Ok(rules) => rules,
             Err(error) => return errors.push(error),
         };
+        if let Err(of_destinations) = rules.destination_addresses().map_err(ConfigErrors::into_vec)
+        {
+            // Every source that refers to an invalid destination would repeat its error.
+            let is_repeated = |error: &ConfigError| {
+                of_destinations.iter().any(|own| error.to_string().ends_with(&own.to_string()))
+            };
+            errors.retain(|error| !is_repeated(error));
+            errors.extend(of_destinations);
+        }
         if let Some(lifecycle) = &config.lifecycle {
             rules.check(LifecycleConfig::KEY, &lifecycle.as_source(), errors);
         }

@@ -32,7 +32,7 @@ use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::ports::{AttemptTerms, Attempted, Clock, Delivery, Outcome, ReplyTerms, Sink};
 
 use super::as_provider::{self, AsProvider, HandlerFailure, ProviderRequest, was_checked};
-use super::auth::{self, Auth, Authorized};
+use super::auth::{self, Auth, Authorized, SharedLogin};
 use super::connection::{Outgoing, WorkerConnection};
 use super::connector::Route;
 use super::egress::check_url;
@@ -67,7 +67,7 @@ pub struct HttpSink {
     /// `host:port`, for failure reasons. The full URL may contain details that must not appear in a dead letter.
     authority: String,
     headers: SinkHeaders,
-    auth: Option<Box<Auth>>,
+    auth: Option<Arc<Auth>>,
     as_provider: Option<Box<AsProvider>>,
     renderer: Option<Renderer>,
     secrets: SinkSecrets,
@@ -166,6 +166,11 @@ impl HttpSink {
             denied,
             clock: outbound.clock(),
         })
+    }
+
+    pub(super) fn sharing(self, login: Option<&SharedLogin>) -> Self {
+        let Some(login) = login else { return self };
+        Self { auth: self.auth.map(|own| login.or(own)), ..self }
     }
 
     /// Replaces the timeout with one that may exceed the limit of a configured sink.

@@ -21,6 +21,7 @@ mod http;
 mod kafka;
 mod key_client;
 mod log;
+mod missing;
 #[cfg(feature = "nats")]
 mod nats;
 pub(crate) mod notify;
@@ -54,6 +55,7 @@ use ankusa_actors::model::sink_spec::{SinkKind, SinkSpec, SinkSpecError};
 use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::ports::Sink;
 
+pub(crate) use self::auth::SharedLogin;
 pub(crate) use self::client_tls::ClientTls;
 pub(crate) use self::egress::SystemLookup;
 pub(crate) use self::egress::denial;
@@ -62,6 +64,7 @@ pub use self::http::HttpSink;
 pub(crate) use self::key_client::HttpKeyClient;
 use self::log::ConfiguredLogSink;
 pub use self::log::LogSink;
+pub(crate) use self::missing::MissingDestination;
 pub use self::outbound::Outbound;
 pub use self::proxy::ProxyOptions;
 use self::pull::PullSink;
@@ -77,7 +80,7 @@ fn exposed(secret: &Option<Credential>) -> Option<String> {
 /// # Errors
 /// The invalid key of `spec`, relative to the sink.
 pub fn build(spec: &SinkSpec, outbound: &Outbound) -> Result<Arc<dyn Sink>, SinkSpecError> {
-    build_as(spec, outbound, Some(CredentialFiles::default()), None)
+    build_as(spec, outbound, Some(CredentialFiles::default()), None, None)
 }
 
 /// Builds a sink of an API-managed source. The egress guard applies also to a broker, and the sink cannot use the node's
@@ -86,15 +89,17 @@ pub fn build(spec: &SinkSpec, outbound: &Outbound) -> Result<Arc<dyn Sink>, Sink
 /// # Errors
 /// As [`build`].
 pub fn build_guarded(spec: &SinkSpec, outbound: &Outbound) -> Result<Arc<dyn Sink>, SinkSpecError> {
-    build_as(spec, outbound, None, None)
+    build_as(spec, outbound, None, None, None)
 }
 
-/// Builds a sink whose credentials may be in `files`, which is `None` for an API-managed source. `signer` is its source's.
+/// Builds a sink whose credentials may be in `files`, which is `None` for an API-managed source. `signer` is its source's,
+/// and `login` its destination's.
 pub(crate) fn build_as(
     spec: &SinkSpec,
     outbound: &Outbound,
     files: Option<CredentialFiles>,
     signer: Option<Arc<Resigner>>,
+    login: Option<&SharedLogin>,
 ) -> Result<Arc<dyn Sink>, SinkSpecError> {
     if let Some(ordered) = spec.ordered() {
         ordered.check()?;
@@ -102,7 +107,9 @@ pub(crate) fn build_as(
     match spec.kind() {
         SinkKind::Log => Ok(Arc::new(ConfiguredLogSink::new(spec)?)),
         SinkKind::Pull(pull) => Ok(Arc::new(PullSink::new(pull)?)),
-        SinkKind::Http(spec) => Ok(Arc::new(HttpSink::with_files(spec, outbound, files, signer)?)),
+        SinkKind::Http(spec) => {
+            Ok(Arc::new(HttpSink::with_files(spec, outbound, files, signer)?.sharing(login)))
+        }
         SinkKind::Broker(spec) => Ok(Arc::new(broker::build(spec, outbound, files)?)),
         _ => Err(SinkSpecError::new("type", "is not supported by this build")),
     }

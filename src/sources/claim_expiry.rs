@@ -65,7 +65,10 @@ impl SourceRules {
         let expiry = self.reloadable.borrow().claim_expiry?;
         let origin = SourceOrigin::of_key(key);
         for (at, spec) in source.sinks.iter().enumerate() {
-            let Ok(sink) = self.sink(spec, origin, Default::default(), None) else { continue };
+            let Ok(sink) = self.sink(spec, spec.definition(), origin, Default::default(), None)
+            else {
+                continue;
+            };
             let uses_claims = sink.inline_max_bytes().is_some();
 
             // `node_claim_expiry` checks the retries of a sink that has none of its own.

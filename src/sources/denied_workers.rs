@@ -24,7 +24,7 @@ pub(crate) struct DeniedWorker {
     pub(crate) message: String,
 }
 
-/// Checks the HTTP sinks of the sources whose ids `is_checked` selects.
+/// Checks the destinations, and the HTTP sinks of the sources whose ids `is_checked` selects.
 pub(crate) async fn find(
     config: &Config,
     lookup: &dyn Lookup,
@@ -52,17 +52,21 @@ pub(crate) async fn find(
 
 /// Returns each host name, with the key of its first URL.
 fn host_names(config: &Config, is_checked: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
-    let mut names = BTreeMap::new();
+    let of_destination = |(name, sink)| (child("destinations", String::as_str(name)), sink);
+    let mut sinks: Vec<_> = config.destinations.iter().map(of_destination).collect();
     for (id, source) in config.sources.iter().filter(|(id, _)| is_checked(id)) {
-        for (index, sink) in source.sinks.iter().enumerate().filter(|(_, sink)| sink.is_enabled()) {
-            let SinkKind::Http(http) = sink.kind() else { continue };
-            let Ok(url) = Url::parse(&http.url) else { continue };
+        let list = child(&child("sources", id), "sinks");
+        sinks.extend(source.sinks.iter().enumerate().map(|(at, sink)| (element(&list, at), sink)));
+    }
 
-            // No name in the reserved domain of examples has an address.
-            if let Some(host) = url.domain().filter(|host| !host.ends_with(".example")) {
-                let sinks = child(&child("sources", id), "sinks");
-                names.entry(host.to_owned()).or_insert(child(&element(&sinks, index), "url"));
-            }
+    let mut names = BTreeMap::new();
+    for (key, sink) in sinks.into_iter().filter(|(_, sink)| sink.is_enabled()) {
+        let SinkKind::Http(http) = sink.kind() else { continue };
+        let Ok(url) = Url::parse(&http.url) else { continue };
+
+        // No name in the reserved domain of examples has an address.
+        if let Some(host) = url.domain().filter(|host| !host.ends_with(".example")) {
+            names.entry(host.to_owned()).or_insert(child(&key, "url"));
         }
     }
     names

@@ -1,7 +1,8 @@
-//! The part of the rules that a reload replaces: the way to the outside, the retries that claims must outlast, and the
-//! defaults of new sources.
+//! The part of the rules that a reload replaces: the way to the outside, the retries that claims must outlast, the
+//! destinations, and the defaults of new sources.
 //!
-//! A sink keeps the routes that it was built with, so the reloader builds every source again after a change of `egress`.
+//! A sink keeps the routes that it was built with, so the reloader builds every source again after a change of `egress` or
+//! `destinations`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use tokio::sync::watch;
 
 use super::SourceRules;
 use super::claim_expiry::ClaimExpiry;
+use super::destinations::SharedDestinations;
 use crate::config::key::element;
 use crate::config::{Config, ConfigError, EgressSection, SourceDefaults};
 use crate::sinks::{HttpKeyClient, Outbound, ProxyOptions};
@@ -21,7 +23,8 @@ use crate::sinks::{HttpKeyClient, Outbound, ProxyOptions};
 pub(super) struct ReloadableRules {
     routes: Arc<EgressRoutes>,
     pub(super) claim_expiry: Option<ClaimExpiry>,
-    pub(super) source_defaults: SourceDefaults,
+    destinations: Arc<SharedDestinations>,
+    pub(super) source_defaults: Arc<SourceDefaults>,
 }
 
 impl ReloadableRules {
@@ -29,7 +32,8 @@ impl ReloadableRules {
         Self {
             routes,
             claim_expiry: ClaimExpiry::of(config),
-            source_defaults: SourceDefaults::of(config),
+            destinations: Arc::new(SharedDestinations::of(config)),
+            source_defaults: Arc::new(SourceDefaults::of(config)),
         }
     }
 }
@@ -84,6 +88,10 @@ impl EgressRoutes {
 impl SourceRules {
     pub(super) fn routes(&self) -> Arc<EgressRoutes> {
         Arc::clone(&self.reloadable.borrow().routes)
+    }
+
+    pub(super) fn destinations(&self) -> Arc<SharedDestinations> {
+        Arc::clone(&self.reloadable.borrow().destinations)
     }
 
     pub(crate) fn key_client(&self) -> Arc<dyn KeyClient> {

@@ -60,10 +60,7 @@ impl Handover {
     pub(crate) fn withhold(&self, source: &mut SourceSpec) {
         match self {
             Self::AsProvider { sink, .. } => {
-                if let Some(SinkSpec::Http(http)) = source.sinks.get_mut(*sink) {
-                    http.as_provider = false;
-                    http.keep_host = false;
-                }
+                source.sinks.get_mut(*sink).into_iter().for_each(SinkSpec::withhold_provider);
             }
             Self::Reply { .. } => source.reply = None,
         }

@@ -21,6 +21,7 @@ fn sink_entry(sink: &SinkStatus, selected: Option<u64>, now_ms: u64) -> SinkEntr
         sink: sink.sink_id.clone(),
         kind: sink.kind.to_owned(),
         destination: sink.destination.clone(),
+        destination_name: sink.destination_name.clone(),
         state: sink.state(),
         paused_at: sink.paused_at_ms,
         breaker: health.map(|health| health.breaker.to_owned()),

@@ -30,6 +30,8 @@ struct WaitFacts {
     source_id: String,
     /// `None` if the sink is removed.
     sink_id: Option<String>,
+    /// The sink's destination, if that is paused.
+    paused_destination: Option<String>,
     /// The settings of the sink.
     policy: SinkPolicy,
     /// The hook at the head of the lane, for [`Hold::Lane`].
@@ -61,8 +63,8 @@ impl Admin {
     async fn wait_facts(&self, pending: PendingDelivery) -> Result<Option<WaitFacts>, ApiError> {
         let store = &self.store;
         let sources = self.sources.table().now();
-        let stored =
-            pending.stored_hold(&sources, &Pauses::read(store).await?, self.steady.now_ms());
+        let pauses = Pauses::read(store).await?;
+        let stored = pending.stored_hold(&sources, &pauses, self.steady.now_ms());
         let Some(Wait { hold, until }) = self.wait_of(&pending, stored).await else {
             return Ok(None);
         };
@@ -81,6 +83,10 @@ impl Admin {
             head: if hold == Hold::Lane { pending.head_of_lane(store).await? } else { None },
             source_id: pending.source_id.clone(),
             sink_id: sink.map(|sink| sink.id()),
+            paused_destination: sink
+                .and_then(|sink| sink.destination_name())
+                .filter(|name| pauses.destination_paused_at(name).is_some())
+                .map(str::to_owned),
         }))
     }
 
@@ -152,6 +158,7 @@ impl WaitFacts {
             Hold::Retry => "for its next attempt",
             Hold::Deferred => "because the sink's broker or its templates have too much work",
             Hold::UnreadableSource => "because the node cannot read the settings of the source",
+            Hold::MissingDestination => "because the configuration lacks the sink's destination",
             Hold::SinkGone => "and then becomes a dead letter, unless you add or enable its sink again",
             Hold::NodeInflight => "because other deliveries fill `dispatch.max_inflight` or `dispatch.max_inflight_bytes`",
             Hold::Erase => "to be deleted, because its tenant is being erased",
@@ -208,7 +215,7 @@ impl WaitFacts {
         let of_hook = format!("--id {}{sink}", self.hook);
         let of_sink = format!("--source {}{sink}", self.source_id);
         Some(match self.hold {
-            Hold::DispatchUnavailable | Hold::UnreadableSource => {
+            Hold::DispatchUnavailable | Hold::UnreadableSource | Hold::MissingDestination => {
                 "`ankusa ctl status` shows why".to_owned()
             }
             Hold::Lane => format!("`ankusa ctl hook {}` shows that hook", self.head?),
@@ -222,6 +229,9 @@ impl WaitFacts {
             }
             Hold::Throttled => {
                 format!("`ankusa ctl retry {of_sink}` tries now")
+            }
+            Hold::Paused if let Some(name) = &self.paused_destination => {
+                format!("`ankusa ctl sinks resume --destination {name}` ends the pause")
             }
             Hold::Paused => format!("`ankusa ctl sinks resume {of_sink}` ends the pause"),
             _ => return None,

@@ -8,7 +8,6 @@ use super::ErrorCode::{
     InvalidConfig, NoConfigFile, RedirectsDeliveries, ReloadUnavailable, RestartRequired,
     StoreUnavailable,
 };
-use super::sources::ForceQuery;
 use super::{Content, Json, Method, Operation, Route};
 
 /// Get the active configuration, with secrets redacted.
@@ -38,7 +37,7 @@ pub struct ReloadConfig;
 impl Operation for ReloadConfig {
     const ROUTE: Route = Route::new(Method::Post, "/v1/config/reload")
         .scope("config:write")
-        .statuses(&[(200, "The file is active.")])
+        .statuses(&[(200, "The file is active, or with `dry_run` it would be.")])
         .errors(&[
             InvalidConfig,
             RestartRequired,
@@ -49,15 +48,26 @@ impl Operation for ReloadConfig {
         ]);
 
     type Path = ();
-    type Query = ForceQuery;
+    type Query = ReloadQuery;
     type Body = ();
     type Response = Json<ReloadReport>;
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ReloadQuery {
+    /// Also apply a change that does not show whether a sink was removed or got a new URL, or one that makes a runtime source
+    /// unusable.
+    #[serde(default)]
+    pub force: bool,
+    /// Respond as the reload would, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ReloadReport {
     pub status: ReloadStatus,
-    /// The changed keys. A source counts as one key.
+    /// The changed keys. A source or a destination counts as one key.
     pub changed: Vec<String>,
     pub warnings: Vec<String>,
 }
@@ -67,6 +77,7 @@ pub struct ReloadReport {
 pub enum ReloadStatus {
     Reloaded,
     Unchanged,
+    WouldReload,
 }
 
 /// Get the AsyncAPI document of the broker sinks.

@@ -106,6 +106,8 @@ pub struct SinkEntry {
     pub kind: String,
     /// `host:port` of the sink's current URL.
     pub destination: Option<String>,
+    /// The destination that the sink refers to, if it does.
+    pub destination_name: Option<String>,
     pub state: SinkState,
     pub paused_at: Option<u64>,
     /// The state of its circuit breaker.

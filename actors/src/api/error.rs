@@ -115,6 +115,8 @@ errors! {
     },
     /// The source has no such sink. `sinks` has those that exist.
     404 SinkNotFound { sinks: Vec<String> },
+    /// The configuration has no such destination. `destinations` has those that exist.
+    404 DestinationNotFound { destinations: Vec<String> },
     /// This node has never committed a hook for the tenant.
     404 TenantNotFound { tenant_id: String },
     /// The tenant has never been erased on this node, or no erase has this id.

@@ -11,7 +11,7 @@ use super::ErrorCode::{
     SourceNotFound, SourceStoreReadOnly, StoreUnavailable, TooManySources, UndecryptableSource,
 };
 use super::parameters::NAME_PATTERN;
-use super::{ApiError, Header, Json, Listener, Method, Operation, Route, TenantPath};
+use super::{ApiError, Header, Json, Listener, Method, Operation, Paging, Route, TenantPath};
 use crate::edge::SourceStoreError;
 use crate::edge::source_store::{RewrapError, Rewrapped};
 
@@ -39,6 +39,42 @@ impl Operation for ListSources {
     type Query = ();
     type Body = ();
     type Response = Json<SourceList>;
+}
+
+/// List the sources of all tenants, including those in the configuration.
+#[derive(JsonSchema)]
+pub struct ListAllSources;
+
+impl Operation for ListAllSources {
+    const ROUTE: Route = Route::new(Method::Get, "/v1/sources")
+        .scope("sources:read")
+        .statuses(&[(200, "One page of the sources, by id.")])
+        .errors(&[StoreUnavailable]);
+
+    type Path = ();
+    type Query = SourcesQuery;
+    type Body = ();
+    type Response = Json<SourcePage>;
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct SourcesQuery {
+    /// Only the sources whose id or tenant contains this text, in any case.
+    pub search: Option<String>,
+    /// Only the sources with a sink that refers to this destination.
+    pub destination_name: Option<String>,
+    #[serde(flatten)]
+    pub page: Paging,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SourcePage {
+    pub entries: Vec<Source>,
+    /// The number of matching entries on all pages.
+    pub total: usize,
+    /// Only on the first page, and whatever their destinations. Each `name` is a source id.
+    pub unreadable: Vec<UnreadableSource>,
+    pub next_cursor: Option<String>,
 }
 
 /// Create a source.
@@ -87,17 +123,10 @@ impl Operation for GetSource {
     type Response = Json<Source>;
 }
 
-/// Replace a source.
-///
-/// The change is durable and in effect by the time the response is sent. Hooks that were accepted earlier are delivered with the new
-/// definition.
-#[derive(JsonSchema)]
-pub struct ReplaceSource;
-
-impl Operation for ReplaceSource {
-    const ROUTE: Route = Route::new(Method::Put, SOURCE)
+/// The route of an operation that changes an existing source.
+const fn change_route(method: Method) -> Route {
+    Route::new(method, SOURCE)
         .scope("sources:write")
-        .statuses(&[(200, "The source was replaced.")])
         .request_headers(&[IF_MATCH])
         .response_headers(&[ETAG])
         .errors(&[
@@ -112,13 +141,44 @@ impl Operation for ReplaceSource {
             PayloadTooLarge,
             RetryExceedsClaimExpiry,
             StoreUnavailable,
-        ]);
+        ])
+}
+
+/// Replace a source.
+///
+/// The change is durable and in effect by the time the response is sent. Hooks that were accepted earlier are delivered with the new
+/// definition.
+#[derive(JsonSchema)]
+pub struct ReplaceSource;
+
+impl Operation for ReplaceSource {
+    const ROUTE: Route = change_route(Method::Put).statuses(&[(200, "The source was replaced.")]);
 
     type Path = SourcePath;
     type Query = ForceQuery;
     type Body = Json<SourceSpec>;
     type Response = Json<Source>;
 }
+
+/// Change a part of a source.
+///
+/// The change is durable and in effect by the time the response is sent. It needs only the secrets that it changes.
+#[derive(JsonSchema)]
+pub struct PatchSource;
+
+impl Operation for PatchSource {
+    const ROUTE: Route = change_route(Method::Patch).statuses(&[(200, "The source was changed.")]);
+
+    type Path = SourcePath;
+    type Query = ForceQuery;
+    type Body = Json<SourcePatch>;
+    type Response = Json<Source>;
+}
+
+/// A JSON Merge Patch (RFC 7396) with the keys of a source: a mapping is merged, `null` removes a key, and any other value replaces
+/// the stored one. A list, such as `sinks`, is replaced as a whole. In a list of secrets, `[REDACTED]` stands for all stored ones.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct SourcePatch(pub Map<String, Value>);
 
 /// Delete a source.
 ///
@@ -237,9 +297,10 @@ impl Source {
         self.settings.get("verify")?["type"].as_str()
     }
 
+    /// Returns the type of each sink, or the name of its destination.
     pub fn sink_types(&self) -> Vec<&str> {
         let sinks = self.settings.get("sinks").and_then(Value::as_array).into_iter().flatten();
-        sinks.filter_map(|sink| sink["type"].as_str()).collect()
+        sinks.filter_map(|sink| sink["type"].as_str().or(sink["destination"].as_str())).collect()
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) enum Hold {
     Deferred,
     /// Its source cannot be read, which may pass.
     UnreadableSource,
+    /// The configuration lacks the destination that its sink refers to.
+    MissingDestination,
     /// Its sink is removed or disabled. It becomes a dead letter at its due time, unless the sink is back by then.
     SinkGone,
     /// The node has `max_inflight` rows or `max_inflight_bytes` in flight. This bounds the memory of dispatch.

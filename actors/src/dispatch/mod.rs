@@ -86,6 +86,7 @@ pub use operator::tally::{ReplayOutcomes, ReplayReport};
 pub use pull::requests::{
     Budget, LeaseError, PullError, PullRequest, Pulled, QueueStatus, Received, Report, Verdict,
 };
+pub(crate) use rows::failure::FailureKind;
 pub(crate) use rows::pauses::Pauses;
 pub use rows::sink_ref::SinkSelection;
 pub(crate) use rows::sink_ref::{SinkChoice, SinkRef, describe_sink};

@@ -28,6 +28,15 @@ impl PausedSinks {
     }
 
     pub(crate) fn has(&self, sink: SinkRef<'_>) -> bool {
+        self.has_own(sink) || self.destinations().any(|name| sink.destination_name() == Some(name))
+    }
+
+    pub(crate) fn destinations(&self) -> impl Iterator<Item = &String> {
+        self.0.get(PauseKey::DESTINATIONS).into_iter().flatten()
+    }
+
+    /// Like [`Self::has`], without the pause of the sink's destination.
+    pub(crate) fn has_own(&self, sink: SinkRef<'_>) -> bool {
         self.0.get(&sink.source.id).is_some_and(|ids| ids.iter().any(|id| sink.matches(id)))
     }
 }

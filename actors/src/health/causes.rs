@@ -9,13 +9,14 @@ use super::findings::Severity::{Critical, Warning};
 use super::findings::{Finder, Severity, Subject};
 use super::kinds::{BUCKET, LOG};
 use super::words::{about, count, singular_or, size};
-use super::workers::shortened_error;
+use super::workers::{add_destination, shortened_error};
 use super::{Health, Kind, ReadyStatus};
 use crate::catch_up::CatchUpActivity;
 use crate::last_error::{ErrorCause, LastError};
 use crate::model::failure::FailureClass;
 use crate::model::input::format_instant;
 use crate::model::replay::{JobKind, JobStatus};
+use crate::model::source::UsedDestination;
 use crate::model::units::millis;
 use crate::store::uptime::FailedCheck;
 use crate::supervision::ChildState;
@@ -299,7 +300,14 @@ fn sources(health: &Health, finder: &mut Finder<'_>) {
 
     for source in health.sources.iter().filter(|source| !source.is_off) {
         let subject = Subject::Source(&source.source_id);
-        if let Some(conflict) = &source.conflict {
+        if let Some(UsedDestination { name, problem: Some(problem) }) = &source.missing_destination
+        {
+            finder
+                .add(Kind::SourceMisconfigured, Critical, subject)
+                .about(Dependency::Config)
+                .detail(format!("Hooks are accepted, but their deliveries wait: {problem}"))
+                .next(add_destination(name));
+        } else if let Some(conflict) = &source.conflict {
             let finding = finder.add(Kind::SourceMisconfigured, Critical, subject);
             finding.detail(format!(
                 "Some hooks get 503, or do not reach their sinks as intended: {conflict}"
@@ -335,6 +343,7 @@ fn sinks(health: &Health, finder: &mut Finder<'_>) {
         let backlog = sink.backlog.unwrap_or_default();
         if sink.paused_at_ms.is_some() {
             let finding = finder.add(Kind::SinksPaused, Warning, subject);
+            sink.explain_pause(finding);
             health.count_waiting(finding, backlog);
             finding.extent = None;
         } else if sink.is_unpolled() {

@@ -41,7 +41,7 @@ pub(super) fn find(health: &Health, finder: &mut Finder<'_>) {
         if let Some(finding) =
             late(health, Subject::Sink(source_id, sink_id), *backlog, None, finder)
         {
-            finding.next("Add the sink to the configuration again, and run `ankusa ctl reload`.");
+            finding.next("Add the sink to its source again, and {apply}.");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::findings::Finding;
 use super::kinds::{FAILED_DISK, HIDDEN_SPACE, SPACE};
-use super::{Health, Kind};
+use super::{Health, Kind, SinkStatus};
 use crate::last_error::ErrorCause;
 
 /// The dependency that must be repaired to end a finding.
@@ -15,9 +15,11 @@ pub(crate) enum Dependency {
     Backups,
     Claims,
     Restore,
-    /// These five belong to the finding's subject.
+    /// These six belong to the finding's subject.
     Peer,
     Worker,
+    /// The code behind a destination that is up. Its failures are an incident of their own, so that they hide no outage.
+    Handler,
     /// The node's side of a sink, which has sent the worker nothing.
     Sink,
     Secret,
@@ -31,12 +33,13 @@ pub(crate) enum Dependency {
 
 impl Health {
     /// Names a finding's dependency. Those with equal names are one, such as the log and the backups in one bucket.
-    pub(super) fn name_dependency(&self, finding: &mut Finding, destination: Option<&str>) {
+    pub(super) fn name_dependency(&self, finding: &mut Finding, sink: Option<&SinkStatus>) {
         if may_be_caused_by_disk(finding) && self.is_disk_failing() {
             finding.about(Dependency::Disk).next(self.disk_step());
         }
 
         let id = &finding.key.source_id;
+        let destination_name = sink.and_then(|sink| sink.destination_name.as_deref());
         let places = &self.settings.places;
         let name = match finding.dependency {
             Dependency::Node => "the node",
@@ -53,7 +56,15 @@ impl Health {
                 finding.kind.name()
             }
             // The sinks of one server fail together.
-            Dependency::Worker if let Some(server) = destination => {
+            Dependency::Worker if let Some(name) = destination_name => {
+                &format!("the destination {name}")
+            }
+            Dependency::Handler => {
+                &format!("the handler behind {}", destination_name.unwrap_or(id))
+            }
+            Dependency::Worker
+                if let Some(server) = sink.and_then(|sink| sink.destination.as_ref()) =>
+            {
                 &format!("the worker at {server}")
             }
             Dependency::Worker if !finding.is_of_sink => &format!("the source {id}"),

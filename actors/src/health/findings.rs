@@ -327,6 +327,7 @@ impl Health {
         self.remove_dismissed(&mut open, &mut finder.found.dismissals_used);
         self.escalate_overdue(&mut open);
         self.calm_expiring_queues(&mut open);
+        self.calm_customers(&mut open);
 
         // The findings of one dependency share the timer of its failure, so they need its name first.
         self.name_dependencies(&mut open);
@@ -388,16 +389,13 @@ impl Health {
             return;
         }
 
-        let mut destinations = BTreeMap::new();
-        for sink in &self.sinks.sinks {
-            let ids = (sink.source_id.as_str(), sink.sink_id.as_str());
-            destinations.insert(ids, sink.destination.as_deref());
-        }
-
+        let sinks = self.sinks.sinks.iter();
+        let sinks: BTreeMap<_, _> =
+            sinks.map(|sink| ((&*sink.source_id, &*sink.sink_id), sink)).collect();
         for finding in open {
-            let ids = (finding.key.source_id.as_str(), finding.sink_id());
-            let destination = destinations.get(&ids).copied().flatten();
-            self.name_dependency(finding, destination);
+            let sink = sinks.get(&(&*finding.key.source_id, finding.sink_id())).copied();
+            finding.name_way_to_apply(sink.is_some_and(|sink| sink.destination_name.is_some()));
+            self.name_dependency(finding, sink);
         }
     }
 }

@@ -73,7 +73,7 @@ pub(super) const THEN_RETRY: &str =
     "Then run `ankusa ctl resend --outcome retrying --source {source} --sink {name}`.";
 const RETRY: &str = "Repair the worker, and run `ankusa ctl resend --outcome retrying --source {source} --sink {name}`.";
 const RESEND: &str = "Have the providers resend the hooks of that period.";
-const RELOAD: &str = "Correct the source, and run `ankusa ctl reload`.";
+const RELOAD: &str = "Correct the source, and {apply}.";
 const REJECTIONS: &str = "Repair the cause that `ankusa ctl rejections {source}` shows.";
 const FILTER: &str = "Compare the filters with a stored hook, and correct them.";
 const GITHUB: &str = "Check the token of catch_up, and this host's access to GitHub.";

@@ -387,7 +387,7 @@ pub(super) fn remedy(health: &Health, source_id: &str, reason: &str) -> (Depende
         "timestamp_out_of_tolerance" => (Dependency::Secret, "Correct the host's clock. "),
         "missing_signature" => return (Dependency::Secret, verification.repair_of_missing()),
         _ if has(&["signature", "no_match", "bad_", "quarantine_"]) => {
-            return (Dependency::Secret, verification.repair_of_mismatch());
+            return (Dependency::Secret, verification.repair_of_mismatch(source_id));
         }
         _ if has(&["unknown_source", "route", "method", "ip_denied", "tls_"]) => (
             Dependency::Config,

@@ -58,6 +58,10 @@ pub struct SinkStatus {
     pub sink_id: String,
     pub kind: &'static str,
     pub destination: Option<String>,
+    /// The destination that it refers to, if it does.
+    pub destination_name: Option<String>,
+    pub(crate) lacks_destination: bool,
+    pub(super) is_destination_paused: bool,
     pub is_disabled: bool,
     /// Unix milliseconds.
     pub paused_at_ms: Option<u64>,
@@ -170,6 +174,7 @@ impl SinkFacts {
             let backlog = by_sink.as_ref().map(|by_sink| {
                 by_sink.get(&(source.id.as_str(), index)).copied().unwrap_or_default()
             });
+            let destination_name = sink_ref.destination_name();
             sinks.push(SinkStatus {
                 health,
                 source_id,
@@ -177,6 +182,10 @@ impl SinkFacts {
                 sink_id,
                 kind: sink.kind(),
                 destination: sink.destination().map(str::to_owned),
+                destination_name: destination_name.map(str::to_owned),
+                lacks_destination: sink_ref.lacks_destination(),
+                is_destination_paused: destination_name
+                    .is_some_and(|name| pauses.destination_paused_at(name).is_some()),
                 is_disabled: source.switches.is_off || source.switches.sinks_off.contains(&index),
                 paused_at_ms: pauses.paused_at(sink_ref),
                 backlog,

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::verification::VerificationFacts;
 use super::{Findings, Health, Kind};
 use crate::dispatch::SinkRef;
+use crate::model::source::UsedDestination;
 use crate::sources::Source;
 use crate::tallies::MISSING_HOOKS_KINDS;
 use crate::tallies::missing_hooks::{MissingHookRow, SourcePath};
@@ -95,6 +96,8 @@ pub struct SourceHealth {
     /// The reason that its filters cannot work on this node.
     #[serde(skip)]
     pub(super) conflict: Option<String>,
+    #[serde(skip)]
+    pub(super) missing_destination: Option<UsedDestination>,
     /// The webhook whose deliveries catch-up lists.
     #[serde(skip)]
     pub(super) polled_webhook: Option<String>,
@@ -185,6 +188,12 @@ impl SourceHealth {
             is_off: source.switches.is_off,
             discards_unmatched: selector.discards(),
             conflict: selector.conflict().map(str::to_owned),
+            missing_destination: source
+                .answers
+                .destinations
+                .values()
+                .find(|used| used.problem.is_some())
+                .cloned(),
             polled_webhook: catch_up.map(|catch_up| catch_up.webhook()),
             unselected: unselected_sinks(source, &tally),
             filter_problems: filter_problems(source, &tally),

@@ -1,10 +1,14 @@
 //! The repairs for hooks that fail verification. They name the headers and the keys of the source.
 
+use super::customers::runtime_source;
 use super::words::singular_or;
 use crate::model::verify::{CUSTOM_SCHEME, ExpectedPart, PartPlace, Verifier};
 
 const CORRECT_SECRET: &str =
     "Correct the secret, and run `ankusa ctl reload` (or restart, if it is in the environment). ";
+
+const PATCH_SECRET: &str =
+    "Write the right secret in a file, as `verify: {secret: SECRET}`, and {apply}. ";
 
 const CHECK_SCHEME: &str = "If the secret is right, compare the other keys of verify, such as hash, encoding and sig_prefix, with the \
     provider's documentation. ";
@@ -27,8 +31,10 @@ impl VerificationFacts {
     }
 
     /// Returns the repair for a signature or a credential that is present, but wrong.
-    pub(super) fn repair_of_mismatch(&self) -> String {
-        format!("{CORRECT_SECRET}{}", if self.is_custom { CHECK_SCHEME } else { "" })
+    pub(super) fn repair_of_mismatch(&self, source_id: &str) -> String {
+        let correct =
+            if runtime_source(source_id).is_some() { PATCH_SECRET } else { CORRECT_SECRET };
+        format!("{correct}{}", if self.is_custom { CHECK_SCHEME } else { "" })
     }
 
     /// Returns the repair for `missing_signature`.
@@ -52,7 +58,7 @@ impl VerificationFacts {
             }
         };
         format!(
-            "Check that the provider sends {}{of_proxy}. If it sends something else, correct {}, and run `ankusa ctl reload`. ",
+            "Check that the provider sends {}{of_proxy}. If it sends something else, correct {}, and {{apply}}. ",
             places.join(" and "),
             keys.join(" or ")
         )

@@ -1,10 +1,13 @@
 //! Explains the undelivered hooks of a sink: the worker's response, and the step that fits the class of the error.
 
+use std::time::Duration;
+
 use super::dependencies::Dependency;
 use super::findings::{Finding, RESPONSE, WaitingHooks};
 use super::kinds::THEN_RETRY;
 use super::repairs::{SinkEvidence, UNSIGNED, repair};
 use super::{Kind, SinkStatus, interactions};
+use crate::dispatch::FailureKind;
 use crate::dispatch::SinkFailure;
 use crate::dispatch::inspect::failures::{FailureSample, SinkFailures};
 use crate::model::delivery::response_text;
@@ -27,6 +30,11 @@ const READ_LOG: &str = "Look for the cause in the node's log.";
 /// The step for dead letters that the worker never got.
 const SEND_DEAD: &str =
     "To send them, run `ankusa ctl resend --outcome dead --source {source} --sink {name}`.";
+
+/// Returns the step for the sinks whose destination the configuration lacks.
+pub(super) fn add_destination(name: &str) -> String {
+    format!("Add or correct destinations.{name} in the configuration, and run `ankusa ctl reload`.")
+}
 
 pub(super) fn shortened_error(error: &str) -> String {
     error.chars().take(ERROR_CHARS).collect()
@@ -85,6 +93,11 @@ impl<'a> AttemptError<'a> {
             | FailureCause::TimedOut
             | FailureCause::ProgramFailed => false,
         }
+    }
+
+    /// Whether the worker was up, and may have run the hook.
+    fn is_of_handler(self) -> bool {
+        FailureKind::of(self.cause, Duration::ZERO).may_have_run()
     }
 
     fn add_notes(self, finding: &mut Finding, label: &'static str) {
@@ -175,7 +188,11 @@ impl SinkStatus {
     pub(super) fn explain_waiting(&self, finding: &mut Finding, now_ms: u64) {
         // No attempt is made, so an earlier error is not the cause.
         if self.paused_at_ms.is_some() {
-            finding.step_of(Kind::SinksPaused);
+            self.explain_pause(finding);
+            return;
+        }
+        if let Some(name) = self.destination_name.as_ref().filter(|_| self.lacks_destination) {
+            finding.about(Dependency::Config).next(add_destination(name));
             return;
         }
         if self.is_unpolled() {
@@ -197,6 +214,8 @@ impl SinkStatus {
         note_event_type(sample, backlog.owed(), finding);
         if failure.is_of_node() {
             finding.about(Dependency::Sink);
+        } else if self.destination_name.is_some() && failure.is_of_handler() {
+            finding.about(Dependency::Handler);
         }
 
         // Without waiting hooks there is nothing to retry, and dead letters have their own step.
@@ -218,6 +237,16 @@ impl SinkStatus {
         }
     }
 
+    /// Adds the step that ends a sink's pause.
+    pub(super) fn explain_pause(&self, finding: &mut Finding) {
+        match self.destination_name.as_ref().filter(|_| self.is_destination_paused) {
+            Some(name) => {
+                finding.next(format!("Run `ankusa ctl sinks resume --destination {name}`."))
+            }
+            None => finding.step_of(Kind::SinksPaused),
+        };
+    }
+
     /// Adds the cause and the step to the finding about a sink's dead letters.
     pub(super) fn explain_dead(&self, finding: &mut Finding) {
         let backlog = self.backlog.unwrap_or_default();
@@ -226,6 +255,10 @@ impl SinkStatus {
         if failure.is_some_and(AttemptError::is_of_node) {
             let step = finding.filled(SEND_DEAD);
             finding.about(Dependency::Sink).next(step);
+        } else if self.destination_name.is_some()
+            && failure.is_some_and(AttemptError::is_of_handler)
+        {
+            finding.about(Dependency::Handler);
         }
         interactions::explain(backlog, finding);
 

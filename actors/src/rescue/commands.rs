@@ -1,6 +1,6 @@
 //! The pauses and erases of the rescuer, which apply to a copy too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -143,11 +143,17 @@ impl Orders {
         let stored = Pauses::read(store).await?;
         let mut changes = Vec::new();
         for sink in set.sources.iter().flat_map(|source| SinkRef::all(source)) {
-            let is_paused = self.paused.has(sink) || of_peer.has(sink);
-            if is_paused != stored.paused_at(sink).is_some() {
+            let is_paused = self.paused.has_own(sink) || of_peer.has_own(sink);
+            if is_paused != stored.own_pause_at(sink).is_some() {
                 let source_id = sink.source.id.clone();
                 changes.push((SinkSelection { source_id, sink_id: sink.id() }, is_paused));
             }
+        }
+
+        let wanted: BTreeSet<_> =
+            self.paused.destinations().chain(of_peer.destinations()).collect();
+        for name in wanted.symmetric_difference(&stored.paused_destinations().collect()) {
+            changes.push((SinkSelection::of_destination(name), wanted.contains(name)));
         }
 
         for (sinks, is_paused) in changes {

@@ -94,7 +94,8 @@ impl KnownLineages {
         self.by_source.retain(|id, _| !matches!(next.find(id), Found::Unknown));
 
         let configured = next.configured.iter().map(|source| self.continued(source, current));
-        let configured: Sources = configured.collect();
+        let destinations = next.configured.destinations.clone();
+        let configured = Sources { destinations, ..configured.collect() };
         let stored = next.stored.iter();
         let stored = stored.map(|(name, stored)| (name.clone(), self.of_stored(stored, current)));
         SourceSet {

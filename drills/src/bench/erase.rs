@@ -116,9 +116,9 @@ async fn ask(node: &Node, method: Method, path: &str) -> Result<Value, CannotInj
 async fn wait_until_parked(node: &Node) -> Result<(), CannotInject> {
     let (started, pid) = (Instant::now(), node.pid()?.as_raw_nonzero().to_string());
     while started.elapsed() < ERASED_WITHIN {
-        let before = cpu_of(&pid).unwrap_or_default();
-        sleep(SLICE).await;
-        if cpu_of(&pid).unwrap_or_default() < before + SLICE / 5 {
+        let (before, interval) = (cpu_of(&pid).unwrap_or_default(), Duration::from_secs(1));
+        sleep(interval).await;
+        if cpu_of(&pid).unwrap_or_default() < before + interval / 5 {
             return Ok(());
         }
     }

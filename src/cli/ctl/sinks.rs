@@ -7,6 +7,9 @@ use ankusa_actors::api::TenantName;
 use ankusa_actors::api::deliveries::{
     ListSinks, PauseQuery, PauseSinks, ResumeSinks, SinkEntry, SinksQuery,
 };
+use ankusa_actors::api::destinations::{
+    DestinationPath, ListDestinations, PauseDestination, ResumeDestination,
+};
 use ankusa_actors::health::SinkState;
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -31,6 +34,20 @@ const SINK_COLUMNS: [&str; 12] = [
     "p50",
     "backlog",
     "oldest",
+    "dead",
+    "last_success_at",
+    "last_error",
+];
+
+/// The columns of `ctl sinks destinations`.
+const DESTINATION_COLUMNS: [&str; 10] = [
+    "destination_name",
+    "destination",
+    "state",
+    "sinks",
+    "failing_sinks",
+    "backlog",
+    "oldest_age_ms",
     "dead",
     "last_success_at",
     "last_error",
@@ -69,6 +86,8 @@ struct SinkFilter {
 enum SinksVerb {
     /// Show each sink's state, success rate, latency, backlog and last error, the worst first. The default
     List(SinkFilter),
+    /// Show each destination's state, backlog and last error
+    Destinations,
     /// Hold deliveries, without using attempts, until they are resumed. Hooks are still accepted. Survives restarts
     Pause(SinkSelection),
     /// End a pause, and attempt the held deliveries now
@@ -78,17 +97,23 @@ enum SinksVerb {
 #[derive(Debug, Args)]
 struct SinkSelection {
     /// The source whose sinks are selected
-    #[arg(long, value_name = "ID")]
-    source: String,
+    #[arg(long, value_name = "ID", required_unless_present = "destination")]
+    source: Option<String>,
     /// Select only this sink: its name, or its type and position, such as http:0
     #[arg(long, value_name = "ID")]
     sink: Option<String>,
+    /// Select the sinks of all sources that refer to this destination, now or later
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["source", "sink"])]
+    destination: Option<String>,
 }
 
 enum SinksCall {
     List(ApiCall<ListSinks>),
     Pause(ApiCall<PauseSinks>),
     Resume(ApiCall<ResumeSinks>),
+    Destinations(ApiCall<ListDestinations>),
+    PauseDestination(ApiCall<PauseDestination>),
+    ResumeDestination(ApiCall<ResumeDestination>),
 }
 
 impl SinksArgs {
@@ -96,7 +121,7 @@ impl SinksArgs {
         let filter = match &self.verb {
             None => &self.filter,
             Some(SinksVerb::List(filter)) => filter,
-            Some(SinksVerb::Pause(_) | SinksVerb::Resume(_)) => {
+            Some(SinksVerb::Destinations | SinksVerb::Pause(_) | SinksVerb::Resume(_)) => {
                 // The node's error names the known ones, and the pause of a removed source can still be ended.
                 return SelectedNames::default();
             }
@@ -112,6 +137,13 @@ impl SinksArgs {
             None => SinksCall::List(ApiCall::<ListSinks>::new().query(&self.filter.query())),
             Some(SinksVerb::List(filter)) => {
                 SinksCall::List(ApiCall::<ListSinks>::new().query(&filter.query()))
+            }
+            Some(SinksVerb::Destinations) => SinksCall::Destinations(ApiCall::new()),
+            Some(SinksVerb::Pause(only)) if let Some(path) = only.destination() => {
+                SinksCall::PauseDestination(ApiCall::at(&path).timeout(LONG_TIMEOUT))
+            }
+            Some(SinksVerb::Resume(only)) if let Some(path) = only.destination() => {
+                SinksCall::ResumeDestination(ApiCall::at(&path).timeout(LONG_TIMEOUT))
             }
             Some(SinksVerb::Pause(only)) => SinksCall::Pause(
                 ApiCall::<PauseSinks>::new().query(&only.query()).timeout(LONG_TIMEOUT),
@@ -134,7 +166,11 @@ impl SinkFilter {
 
 impl SinkSelection {
     fn query(&self) -> PauseQuery {
-        PauseQuery { source_id: self.source.clone(), sink: self.sink.clone() }
+        PauseQuery { source_id: self.source.clone().unwrap_or_default(), sink: self.sink.clone() }
+    }
+
+    fn destination(&self) -> Option<DestinationPath> {
+        self.destination.clone().map(|name| DestinationPath { name })
     }
 }
 
@@ -146,6 +182,17 @@ pub(super) async fn run(
     match args.call()? {
         SinksCall::Pause(call) => call.show(client, OutputShape::Facts, json).await,
         SinksCall::Resume(call) => call.show(client, OutputShape::Facts, json).await,
+        SinksCall::PauseDestination(call) => call.show(client, OutputShape::Facts, json).await,
+        SinksCall::ResumeDestination(call) => call.show(client, OutputShape::Facts, json).await,
+        SinksCall::Destinations(call) if json => call.show(client, OutputShape::Facts, json).await,
+        SinksCall::Destinations(call) => {
+            let listed = call.fetch(client).await?;
+            Ok(print_result(&render::table_of(
+                "destinations",
+                &listed.destinations,
+                &DESTINATION_COLUMNS,
+            )))
+        }
         SinksCall::List(call) if json => call.show(client, OutputShape::Facts, json).await,
         SinksCall::List(call) => {
             let listed = call.fetch(client).await?;
@@ -168,6 +215,22 @@ pub(super) async fn run_on_all(
         }
         SinksCall::Resume(call) => {
             NodeResults::of_call(nodes, &call).await.show(json, NodeResults::sections)
+        }
+        SinksCall::PauseDestination(call) => {
+            NodeResults::of_call(nodes, &call).await.show(json, NodeResults::sections)
+        }
+        SinksCall::ResumeDestination(call) => {
+            NodeResults::of_call(nodes, &call).await.show(json, NodeResults::sections)
+        }
+        SinksCall::Destinations(call) => {
+            NodeResults::of_call(nodes, &call).await.show(json, |all| {
+                let rows = all.rows(|listed| listed.destinations.as_slice());
+                render::table_of(
+                    "destinations",
+                    &rows,
+                    &[&["node"][..], &DESTINATION_COLUMNS].concat(),
+                )
+            })
         }
         SinksCall::List(call) => NodeResults::of_call(nodes, &call).await.show(json, |all| {
             let rows = all.rows(|listed| listed.sinks.as_slice()).into_iter();

@@ -5,8 +5,9 @@ use std::process::ExitCode;
 
 use ankusa_actors::api::source_health::{ListSourceHealth, SourceHealthList, SourceHealthQuery};
 use ankusa_actors::api::sources::{
-    CreateSource, DeleteSource, DeleteSourceQuery, ForceQuery, GetSource, IF_MATCH, ListSources,
-    ReplaceSource, Source, SourceList, SourceOrigin, SourcePath, SourceSpec, UnfinishedDeliveries,
+    CreateSource, DeleteSource, DeleteSourceQuery, ForceQuery, GetSource, IF_MATCH, ListAllSources,
+    ListSources, PatchSource, ReplaceSource, Source, SourceList, SourceOrigin, SourcePatch,
+    SourcePath, SourceSpec, SourcesQuery, UnfinishedDeliveries, UnreadableSource,
 };
 use ankusa_actors::api::{ApiError, Operation, TenantName, TenantPath};
 use clap::{Args, Subcommand};
@@ -14,7 +15,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::super::{print_error, print_result};
-use super::call::ApiCall;
+use super::call::{ApiCall, PageArgs};
 use super::client::NodeClient;
 use super::confirm::{ActionPlan, ConfirmArgs};
 use super::error::{ClientError, CtlError};
@@ -26,17 +27,31 @@ use crate::config::{self, DefinitionKind, Environment, References};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SourcesVerb {
-    /// List a tenant's sources, including those in the configuration file, and their health
-    List {
-        /// The tenant. Sources of `default` are shared by all tenants
-        tenant: String,
-    },
+    /// List all sources in pages, or a tenant's sources with their health. Includes those in the configuration file
+    List(ListArgs),
     /// Show a source, with secrets redacted
     Get(SourceArgs),
     /// Create or replace a source. Takes effect immediately
     Put(PutArgs),
+    /// Change only the keys that a file has; `null` removes one. In a list of secrets, "[REDACTED]" keeps the stored ones
+    Patch(PutArgs),
     /// Delete a source. Fails while it has unfinished deliveries, unless --dead-letter is set
     Delete(DeleteArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ListArgs {
+    /// The tenant. Sources of `default` are shared by all tenants
+    #[arg(conflicts_with_all = ["search", "destination", "limit", "cursor"])]
+    pub(super) tenant: Option<String>,
+    /// List only the sources whose id or tenant contains this text
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// List only the sources that deliver to this destination
+    #[arg(long, value_name = "NAME")]
+    destination: Option<String>,
+    #[command(flatten)]
+    page: PageArgs,
 }
 
 #[derive(Debug, Args)]
@@ -59,7 +74,7 @@ pub(super) struct PutArgs {
     /// Send text that looks like a reference as it is. Without either option, a reference is an error
     #[arg(long)]
     no_expand: bool,
-    /// Replace the source only if it is at this revision
+    /// Change the source only if it is at this revision
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
     /// Also apply a change that does not show whether a sink was removed or got a new URL. Its deliveries become dead letters
@@ -88,9 +103,13 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<ExitCode, CtlError> {
     match verb {
-        SourcesVerb::List { tenant } => list(client, tenant, json).await,
+        SourcesVerb::List(ListArgs { tenant: Some(tenant), .. }) => {
+            list(client, tenant, json).await
+        }
+        SourcesVerb::List(args) => list_all(client, args, json).await,
         SourcesVerb::Get(source) => Ok(source.get(client).await?.print(OutputShape::Facts, json)),
         SourcesVerb::Put(args) => put(client, args, json).await,
+        SourcesVerb::Patch(args) => patch(client, args, json).await,
         SourcesVerb::Delete(args) => delete(client, args, json).await,
     }
 }
@@ -116,7 +135,29 @@ async fn list(client: &NodeClient, tenant: &str, json: bool) -> Result<ExitCode,
         return Ok(render::print(&listed, OutputShape::Facts, json));
     }
     let health = source_health.as_deref().map_or_default(super::source_health::table);
-    Ok(print_result(&(source_table(&sources) + &health)))
+    Ok(print_result(&(source_table(&sources.entries, &sources.unreadable) + &health)))
+}
+
+async fn list_all(client: &NodeClient, args: &ListArgs, json: bool) -> Result<ExitCode, CtlError> {
+    let query = SourcesQuery {
+        search: args.search.clone(),
+        destination_name: args.destination.clone(),
+        page: args.page.paging(),
+    };
+    let page = ApiCall::<ListAllSources>::new().query(&query).fetch(client).await?;
+    if json {
+        return Ok(page.print(OutputShape::Facts, json));
+    }
+
+    let mut text = source_table(&page.entries, &page.unreadable);
+    if let Some(cursor) = &page.next_cursor {
+        text += &format!(
+            "{} of {} sources; continue with --cursor {cursor}\n",
+            page.entries.len(),
+            page.total
+        );
+    }
+    Ok(print_result(&text))
 }
 
 async fn delete(client: &NodeClient, args: &DeleteArgs, json: bool) -> Result<ExitCode, CtlError> {
@@ -132,15 +173,28 @@ async fn delete(client: &NodeClient, args: &DeleteArgs, json: bool) -> Result<Ex
     Ok(render::print(&json!({"deleted": source.id()}), OutputShape::Facts, json))
 }
 
+impl PutArgs {
+    fn read_file(&self) -> Result<Map<String, Value>, CtlError> {
+        let environment = Environment::of_the_process();
+        let references = match (self.expand, self.no_expand) {
+            (true, _) => References::Expand(&environment),
+            (false, true) => References::Keep,
+            (false, false) => References::Refuse,
+        };
+        read_part(&self.file, DefinitionKind::Source, references)
+    }
+}
+
+async fn patch(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode, CtlError> {
+    let PutArgs { source, revision, force, .. } = args;
+    let call = source.call::<PatchSource>(*revision).query(&ForceQuery { force: *force });
+    let patched = call.body(&SourcePatch(args.read_file()?)).fetch(client).await;
+    Ok(print_stored(source.existing(client, patched).await?, json))
+}
+
 async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode, CtlError> {
-    let PutArgs { source, file, expand, no_expand, revision, force } = args;
-    let environment = Environment::of_the_process();
-    let references = match (expand, no_expand) {
-        (true, _) => References::Expand(&environment),
-        (false, true) => References::Keep,
-        (false, false) => References::Refuse,
-    };
-    let spec = read_part(file, DefinitionKind::Source, references)?;
+    let PutArgs { source, revision, force, .. } = args;
+    let spec = args.read_file()?;
     warn_of_ignored(&spec, "tenant", &source.tenant);
     warn_of_ignored(&spec, "name", &source.name);
 
@@ -155,15 +209,20 @@ async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode
         }
         replaced => replaced?,
     };
+    Ok(print_stored(stored, json))
+}
+
+/// Prints a source after its change, and its warnings.
+fn print_stored(stored: Reply<Source>, json: bool) -> ExitCode {
     if json {
-        return Ok(stored.print(OutputShape::Facts, json));
+        return stored.print(OutputShape::Facts, json);
     }
 
     let mut stored = stored.into_typed();
     for warning in stored.warnings.drain(..) {
         print_error(format_args!("warning: {warning}"));
     }
-    Ok(render::print(&stored, OutputShape::Facts, json))
+    render::print(&stored, OutputShape::Facts, json)
 }
 
 /// Warns if a file's `key` contradicts the command line, which takes precedence.
@@ -257,7 +316,7 @@ pub(super) fn read_part(
 }
 
 /// Formats the sources as a table of their main fields.
-fn source_table(listed: &SourceList) -> String {
+fn source_table(entries: &[Source], unreadable: &[UnreadableSource]) -> String {
     let row = |source: &Source| {
         json!({
             "name": source.name,
@@ -269,12 +328,12 @@ fn source_table(listed: &SourceList) -> String {
             "sinks": source.sink_types(),
         })
     };
-    let rows = Vec::from_iter(listed.entries.iter().map(row));
+    let rows = Vec::from_iter(entries.iter().map(row));
     let mut text = table("entries", &json!({"entries": rows}));
 
-    if !listed.unreadable.is_empty() {
+    if !unreadable.is_empty() {
         text.push_str("\nunreadable:\n");
-        text.push_str(&table("unreadable", &json!({"unreadable": listed.unreadable})));
+        text.push_str(&table("unreadable", &json!({"unreadable": unreadable})));
     }
     text
 }

@@ -64,7 +64,7 @@ pub(super) async fn run(
 
     let by = args.by.iter().map(|field| field.as_str()).collect::<Vec<_>>().join(",");
     let by = Some(by).filter(|by| !by.is_empty());
-    let query = TrafficQuery { criteria, by, time_zone: local_time_zone() };
+    let query = TrafficQuery { criteria, by, time_zone: local_time_zone()? };
     let grouping = query.grouping().map_err(|_| "this machine's time zone is unknown; set TZ")?;
 
     must_respond(node).await?;
@@ -83,10 +83,21 @@ pub(super) async fn run(
 }
 
 /// A zone without a name, such as a copy in `/etc/localtime`, is sent as its current offset. `None` leaves the node with UTC.
-fn local_time_zone() -> Option<String> {
-    let zone = TimeZone::try_system().ok()?;
+///
+/// # Errors
+/// `TZ` names no zone.
+fn local_time_zone() -> Result<Option<String>, String> {
+    let zone = match (TimeZone::try_system(), std::env::var("TZ")) {
+        (Ok(zone), _) => zone,
+        (Err(_), Ok(name)) => {
+            return Err(format!(
+                "TZ={name:?} is not a time zone; write one such as Europe/Berlin or UTC"
+            ));
+        }
+        (Err(_), Err(_)) => return Ok(None),
+    };
     let text = |zone: &TimeZone| DateTimePrinter::new().time_zone_to_string(zone).ok();
-    text(&zone).or_else(|| text(&TimeZone::fixed(zone.to_offset(Timestamp::now()))))
+    Ok(text(&zone).or_else(|| text(&TimeZone::fixed(zone.to_offset(Timestamp::now())))))
 }
 
 fn table(traffic: &HistoryTraffic, grouping: &TrafficGrouping) -> String {
@@ -120,8 +131,8 @@ fn table(traffic: &HistoryTraffic, grouping: &TrafficGrouping) -> String {
 fn name(row: &TrafficRow, field: TrafficField, zone: &TimeZone) -> String {
     let group = &row.group;
     let name = match field {
-        TrafficField::Hour => row.since.map(|ms| local(ms, zone, "%F %H:00")),
-        TrafficField::Day => row.since.map(|ms| local(ms, zone, "%F")),
+        TrafficField::Hour => period(row, zone, "%F %H:00"),
+        TrafficField::Day => period(row, zone, "%F"),
         TrafficField::Source => group.source_id.clone(),
         TrafficField::Type => group.event_type.clone(),
         TrafficField::Tenant => group.tenant_id.clone(),
@@ -129,6 +140,17 @@ fn name(row: &TrafficRow, field: TrafficField, zone: &TimeZone) -> String {
         TrafficField::Status => group.status.map(|status| status.to_string()),
     };
     printable(name.as_deref().unwrap_or(if row.is_rest { REST } else { NOTHING }))
+}
+
+/// Names a row's hour or day, and marks one of which the range has only a part.
+fn period(row: &TrafficRow, zone: &TimeZone, format: &str) -> Option<String> {
+    let (since, until) = row.since.zip(row.until)?;
+
+    // The offset tells apart the two hours that have one name when the clocks go back.
+    let exact = if format.contains("%H") { &format!("{format}%z") } else { format };
+    let outside = [since.saturating_sub(1), until.saturating_add(1)];
+    let is_part = outside.into_iter().any(|ms| local(ms, zone, exact) == local(since, zone, exact));
+    Some(local(since, zone, format) + if is_part { " (part)" } else { "" })
 }
 
 fn duration(ms: Option<u64>) -> String {

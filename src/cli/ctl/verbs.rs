@@ -3,8 +3,7 @@
 use std::process::ExitCode;
 use std::slice::from_ref;
 
-use ankusa_actors::api::config::ReloadConfig;
-use ankusa_actors::api::sources::ForceQuery;
+use ankusa_actors::api::config::{ReloadConfig, ReloadQuery};
 use clap::Subcommand;
 
 use super::archive::{self, ArchiveVerb};
@@ -161,13 +160,16 @@ pub(super) enum CtlVerb {
         #[arg(long)]
         now: bool,
     },
-    /// Reload sources, secrets, egress rules, retries, retention, rate limits, tokens and the log level from the
+    /// Reload sources, destinations, secrets, egress rules, retries, retention, rate limits, tokens and the log level from the
     /// configuration file, like SIGHUP. Changes nothing if the file is invalid or needs a restart
     Reload {
-        /// Also apply a change that does not show whether a sink was removed or got a new URL, or egress rules that
-        /// make a runtime source unusable
+        /// Also apply a change that does not show whether a sink was removed or got a new URL, or one that makes a
+        /// runtime source unusable
         #[arg(long)]
         force: bool,
+        /// Only list what would change. Exits 1 if the reload would be refused
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Panic a child of the supervision tree, for drills. Requires control.allow_crash
     Crash {
@@ -199,8 +201,8 @@ impl CtlVerb {
             Self::Stats { tenant } => SelectedNames::of(None, tenant.as_deref(), None),
             Self::RateLimits(verb) => SelectedNames::of(None, verb.tenant(), None),
             Self::Purge(args) => args.named(),
-            Self::Sources(SourcesVerb::List { tenant }) => {
-                SelectedNames::of(None, Some(tenant), None)
+            Self::Sources(SourcesVerb::List(args)) => {
+                SelectedNames::of(None, args.tenant.as_deref(), None)
             }
             Self::CatchUp(args) => SelectedNames::of(args.source.as_deref(), None, None),
             Self::Deliveries(args) => args.named(),
@@ -222,8 +224,8 @@ impl CtlVerb {
             Self::Dump => store::dump(client).await,
             Self::Store(StoreVerb::Reopen) => store::reopen(client, json).await,
             Self::Scrub { now } => store::scrub(client, *now, json).await,
-            Self::Reload { force } => {
-                let call = ApiCall::<ReloadConfig>::new().query(&ForceQuery { force: *force });
+            &Self::Reload { force, dry_run } => {
+                let call = ApiCall::<ReloadConfig>::new().query(&ReloadQuery { force, dry_run });
                 call.timeout(LONG_TIMEOUT).show(client, OutputShape::Facts, json).await
             }
             Self::Tree => node::tree(client, json).await,

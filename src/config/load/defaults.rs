@@ -4,6 +4,7 @@
 //! node sees the same configuration as if the user had written every default.
 
 mod added;
+mod references;
 mod source;
 mod tables;
 mod worker;
@@ -15,10 +16,11 @@ pub(crate) use self::source::SourceDefaults;
 pub(crate) use self::tables::{PROVIDERS, ProviderTable};
 use crate::config::error::Findings;
 use crate::config::key::child;
+use crate::config::sections::destinations;
 use crate::config::{Config, Environment, LifecycleConfig};
 
 /// The sections that have sinks.
-const WITH_SINKS: [&str; 2] = ["sources", LifecycleConfig::KEY];
+const WITH_SINKS: [&str; 3] = ["sources", destinations::KEY, LifecycleConfig::KEY];
 
 /// Adds the defaults to the sources and the sinks of `file`. The errors of a source go to `findings`.
 pub(super) fn add_to_sources(
@@ -26,8 +28,12 @@ pub(super) fn add_to_sources(
     environment: &Environment,
     findings: &mut Findings,
 ) -> AddedDefaults {
-    let defaults = SourceDefaults::of(&node_settings(file, environment, findings));
+    let mut defaults = SourceDefaults::of(&node_settings(file, environment, findings));
     let mut added = AddedDefaults::default();
+
+    if let Some(Value::Dict(_, destinations)) = file.get_mut(destinations::KEY) {
+        defaults.adopt_destinations(destinations, &mut added);
+    }
 
     if let Some(Value::Dict(_, sources)) = file.get_mut("sources") {
         // A source without its defaults would cause further errors, so it is removed.

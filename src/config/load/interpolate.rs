@@ -2,8 +2,10 @@
 //!
 //! Expansion is not recursive: a `${` in a substituted value is kept literally.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
+use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::model::input::decode_text;
 use figment::value::{Dict, Value};
 
@@ -32,6 +34,8 @@ pub(super) struct Expansion {
     pub(super) files: Vec<FileReference>,
     /// One for each value that could not be expanded.
     pub(super) errors: Vec<ConfigError>,
+    /// The keys of those whose variable or file is missing.
+    pub(super) missing: BTreeSet<String>,
 }
 
 /// The reason that a reference cannot be expanded.
@@ -40,10 +44,12 @@ enum ReferenceError {
     #[error("${{{0}}} is not set")]
     Unset(String),
     #[error("{0}")]
+    Unreadable(String),
+    #[error("{0}")]
     Other(String),
 }
 
-use ReferenceError::{Other, Unset};
+use ReferenceError::{Other, Unreadable, Unset};
 
 /// Replaces every reference in every string value, and returns the values that refer to files.
 ///
@@ -53,7 +59,7 @@ pub(super) fn interpolate(
     dict: &mut Dict,
     environment: &Environment,
 ) -> Result<Vec<FileReference>, ConfigErrors> {
-    let Expansion { files, errors } = expand(dict, environment);
+    let Expansion { files, errors, .. } = expand(dict, environment);
     ConfigErrors::none_of(errors)?;
     Ok(files)
 }
@@ -61,6 +67,24 @@ pub(super) fn interpolate(
 /// Like [`interpolate`], but continues after errors. The value of a key that has one is unchanged.
 pub(super) fn expand(dict: &mut Dict, environment: &Environment) -> Expansion {
     expand_with(dict, &|reference| value_of(reference, environment))
+}
+
+/// Like [`expand`], but a value whose variable or file is missing becomes one that most keys accept. A check stops at its first
+/// error, so the reference itself would hide the errors of other keys.
+pub(super) fn expand_with_stand_ins(dict: &mut Dict, environment: &Environment) -> Expansion {
+    let expansion = expand(dict, environment);
+    visit_texts(dict, &mut |key, name, text| {
+        if expansion.missing.contains(key) {
+            *text = stand_in(key, name);
+        }
+    });
+    expansion
+}
+
+/// Returns a URL, or a secret that differs for each key, and that is both hexadecimal and base64.
+fn stand_in(key: &str, name: &str) -> String {
+    let is_url = name.ends_with("url") || name == "endpoint";
+    if is_url { "https://missing.example/".to_owned() } else { sha256_hex(key.as_bytes()) }
 }
 
 /// Returns the key of a value that has a reference. Reads no variable or file, and changes nothing.
@@ -74,37 +98,49 @@ type Lookup<'a> = &'a dyn Fn(&str) -> Result<String, ReferenceError>;
 
 fn expand_with(dict: &mut Dict, lookup: Lookup<'_>) -> Expansion {
     let mut expansion = Expansion::default();
-    for (name, value) in dict {
-        expansion.visit(&child("", name), name, value, lookup);
-    }
+    visit_texts(dict, &mut |key, name, text| match resolve_with(text, name, lookup) {
+        Ok(value) if text.contains("${file:") => {
+            let template = std::mem::replace(text, value.clone());
+            expansion.files.push(FileReference { key: key.to_owned(), template, value });
+        }
+        Ok(resolved) => *text = resolved,
+        Err(Other(problem)) => expansion.errors.push(ConfigError::at(key, problem)),
+        Err(Unset(variable)) => expansion.add_missing(ConfigError::unset(key, &variable)),
+        Err(Unreadable(problem)) => expansion.add_missing(ConfigError::at(key, problem)),
+    });
     expansion
 }
 
 impl Expansion {
-    /// Expands every string in `value`. `name` is the last name in `key`, which the elements of a list share.
-    fn visit(&mut self, key: &str, name: &str, value: &mut Value, lookup: Lookup<'_>) {
-        match value {
-            Value::String(_, text) => match resolve_with(text, name, lookup) {
-                Ok(value) if text.contains("${file:") => {
-                    let template = std::mem::replace(text, value.clone());
-                    self.files.push(FileReference { key: key.to_owned(), template, value });
-                }
-                Ok(resolved) => *text = resolved,
-                Err(Unset(variable)) => self.errors.push(ConfigError::unset(key, &variable)),
-                Err(Other(problem)) => self.errors.push(ConfigError::at(key, problem)),
-            },
-            Value::Dict(_, dict) => {
-                for (name, value) in dict {
-                    self.visit(&child(key, name), name, value, lookup);
-                }
+    fn add_missing(&mut self, error: ConfigError) {
+        self.missing.insert(error.key().to_owned());
+        self.errors.push(error);
+    }
+}
+
+/// Receives the key of a string, the last name in that key, which the elements of a list share, and the string.
+type VisitText<'a> = &'a mut dyn FnMut(&str, &str, &mut String);
+
+fn visit_texts(dict: &mut Dict, visit: VisitText<'_>) {
+    for (name, value) in dict {
+        visit_value(&child("", name), name, value, visit);
+    }
+}
+
+fn visit_value(key: &str, name: &str, value: &mut Value, visit: VisitText<'_>) {
+    match value {
+        Value::String(_, text) => visit(key, name, text),
+        Value::Dict(_, dict) => {
+            for (name, value) in dict {
+                visit_value(&child(key, name), name, value, visit);
             }
-            Value::Array(_, values) => {
-                for (at, value) in values.iter_mut().enumerate() {
-                    self.visit(&element(key, at), name, value, lookup);
-                }
-            }
-            Value::Char(..) | Value::Bool(..) | Value::Num(..) | Value::Empty(..) => {}
         }
+        Value::Array(_, values) => {
+            for (at, value) in values.iter_mut().enumerate() {
+                visit_value(&element(key, at), name, value, visit);
+            }
+        }
+        Value::Char(..) | Value::Bool(..) | Value::Num(..) | Value::Empty(..) => {}
     }
 }
 
@@ -143,7 +179,10 @@ pub(super) fn without_line_breaks<'v>(name: &str, value: &'v str) -> &'v str {
 /// Returns the value of one reference. `reference` is the text between its braces.
 fn value_of(reference: &str, environment: &Environment) -> Result<String, ReferenceError> {
     if let Some(path) = reference.strip_prefix("file:") {
-        return read_referenced_file(path).map_err(Other);
+        if !Path::new(path).is_absolute() {
+            return Err(Other("${file:...} needs an absolute path".to_owned()));
+        }
+        return read_referenced_file(path).map_err(Unreadable);
     }
     if reference.starts_with("sm:") {
         return Err(Other("secret managers (${sm:...}) are not in this release".to_owned()));
@@ -174,10 +213,6 @@ pub(crate) fn is_variable(name: &str) -> bool {
 
 /// Returns the file's text without its trailing newline.
 fn read_referenced_file(path: &str) -> Result<String, String> {
-    if !Path::new(path).is_absolute() {
-        return Err("${file:...} needs an absolute path".to_owned());
-    }
-
     let unreadable = |error: std::io::Error| format!("cannot read {path}: {error}");
     let bytes = std::fs::File::open(path)
         .and_then(|file| bounded(file, MAX_FILE_BYTES))

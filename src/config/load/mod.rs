@@ -29,7 +29,7 @@ use figment::{Figment, Metadata, Profile, Provider};
 use serde::Deserialize;
 
 use super::error::Findings;
-use super::sections::{admin, claim_check, intake};
+use super::sections::{admin, claim_check, destinations, intake};
 use super::{Config, ConfigError, ConfigErrors, Environment, LifecycleConfig, WalType, key};
 use interpolate::Expansion;
 use needs::Needs;
@@ -69,11 +69,8 @@ impl Config {
     ) -> Result<(Self, Vec<String>), ConfigErrors> {
         let mut file = yaml::parse(text, "").map_err(|text| origin.error(text))?;
 
-        // A reference that cannot be expanded is an error only in a key that the command uses.
-        let Expansion { files: references, errors } = interpolate::expand(&mut file, environment);
-        let (errors, unexpanded): (Vec<_>, Vec<_>) =
-            errors.into_iter().partition(|error| needs.covers(error.key()));
-        ConfigErrors::none_of(errors)?;
+        let Expansion { files: references, errors: unexpanded, .. } =
+            expanded(&mut file, environment, needs)?;
         let warnings = unexpanded.iter().map(ToString::to_string).collect();
         let mut findings = Findings { errors: Vec::new(), warnings, unexpanded };
 
@@ -91,13 +88,15 @@ impl Config {
         }
 
         // An offline command can work without the bucket, with `ANKUSA_WAL_TYPE=disk`.
-        if needs != Needs::All && config.wal.kind != WalType::Dual {
+        if !matches!(needs, Needs::All | Needs::AllThatExists) && config.wal.kind != WalType::Dual {
             config.intake.peers = false;
         }
 
         environment.warn_about_ignored(text, config.storage.store.block.as_str(), &mut findings);
         admin::add_environment_token(&mut config, text, environment, &mut findings)?;
         config.add_trimmed_secrets(&mut findings);
+        let destinations = config.resolvable_destinations();
+        config.sources.values_mut().for_each(|source| source.resolve(&destinations));
         config.text = file::Text(Some(text.to_owned()));
         config.credential_files = credential_files::select(&mut config, &references, environment);
         findings.warnings.extend(admin::scope_warnings(&config));
@@ -108,6 +107,9 @@ impl Config {
     fn add_trimmed_secrets(&mut self, findings: &mut Findings) {
         for (id, source) in &mut self.sources {
             shared_secrets::add_trimmed(&key::child("sources", id), source, findings);
+        }
+        for (name, sink) in &mut self.destinations {
+            shared_secrets::add_to_sink(&key::child(destinations::KEY, name), sink, findings);
         }
         if let Some(lifecycle) = &mut self.lifecycle {
             let mut source = lifecycle.as_source();
@@ -159,6 +161,22 @@ impl Config {
         dependent::apply(&mut config, &given, findings);
         Ok(config)
     }
+}
+
+/// Expands the references of `file`. The errors of the result are those that the command can do without.
+fn expanded(
+    file: &mut Dict,
+    environment: &Environment,
+    needs: Needs,
+) -> Result<Expansion, ConfigErrors> {
+    let allows_missing = needs == Needs::AllThatExists;
+    let expand =
+        if allows_missing { interpolate::expand_with_stand_ins } else { interpolate::expand };
+    let Expansion { files, mut errors, missing } = expand(file, environment);
+
+    let is_needed = |key: &str| needs.covers(key) && !(allows_missing && missing.contains(key));
+    ConfigErrors::none_of(errors.extract_if(.., |error| is_needed(error.key())).collect())?;
+    Ok(Expansion { files, errors, missing })
 }
 
 fn has_data_dir(file: &Dict) -> bool {

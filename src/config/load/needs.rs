@@ -25,7 +25,7 @@ const LISTENERS: &[&str] = &["admin", "http.tls", "claim_check.auth", "claim_che
 const NOTIFICATIONS: &[&str] = &[NOTIFY, HEARTBEAT_URL];
 
 /// The keys of a sink that its delivery rows depend on.
-const BINDING: &[&str] = &["name", "enabled", "ordered", "ordering_key"];
+const BINDING: &[&str] = &["name", "destination", "enabled", "ordered", "ordering_key"];
 
 /// The part of the configuration that a command uses. Each includes the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +44,8 @@ pub(crate) enum Needs {
     Queue,
     /// Everything that a client of the ingest port could need, which excludes the node's name.
     Sending,
+    /// Everything, as far as it can be checked without the variables and files that are missing.
+    AllThatExists,
     All,
 }
 
@@ -61,7 +63,7 @@ impl Needs {
             Self::BucketLog => is_in(INTAKE) || Self::Backups.covers(key),
             Self::Queue => !is_in(LISTENERS) && !is_in(NOTIFICATIONS),
             Self::Sending => !is_in(&["storage", "intake"]) && !is_in(NOTIFICATIONS),
-            Self::All => true,
+            Self::AllThatExists | Self::All => true,
         };
         // A mapping cannot be read without its type, nor a source without its defaults.
         let is_choice = key.ends_with(".type") || key.ends_with(".provider");

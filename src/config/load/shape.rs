@@ -26,6 +26,7 @@ const PLACES: [&str; 3] = ["preset", "header", "json"];
 /// Sections that turn something off if they are empty, with the consequence.
 const EMPTY_SECTIONS: &[(&str, &str)] = &[
     (SOURCE, "this source does not exist"),
+    (schema::DESTINATION, "this destination does not exist"),
     (VERIFY, "hooks are not verified; set verify.type, or use `type: none` to accept any sender"),
     ("sources.*.catch_up", "missed hooks are not requested again"),
     ("http.tls", "the port serves plain HTTP"),
@@ -78,7 +79,7 @@ impl Shaper<'_> {
             Place::Section | Place::Map | Place::List if is_null(&value) => {
                 self.empty(key, pattern)
             }
-            Place::Section if pattern.ends_with(".sinks[]") => self.sink(value, key, pattern),
+            Place::Section if schema::is_sink(pattern) => self.sink(value, key, pattern),
             Place::Section | Place::Map => self.fields(value, key, pattern),
             Place::List => self.list(value, key, &format!("{pattern}[]")),
             Place::Unknown => {

@@ -4,7 +4,7 @@
 //! Kubernetes Secret has it too, and trimming would break that working pair. So both forms are used.
 
 use ankusa_actors::model::input::trimmed;
-use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkSecret, SinkSpec};
+use ankusa_actors::model::sink_spec::{SinkSecret, SinkSpec};
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::verify::SecretSpec;
 
@@ -12,8 +12,12 @@ use crate::config::error::Findings;
 use crate::config::key::{child, element};
 
 /// The keys that this module handles. Every other secret is trimmed when it is read.
-pub(super) const PATTERNS: [&str; 3] =
-    ["sources.*.verify.secret", "sources.*.sinks[].secret", "lifecycle.sinks[].secret"];
+pub(super) const PATTERNS: [&str; 4] = [
+    "sources.*.verify.secret",
+    "sources.*.sinks[].secret",
+    "destinations.*.secret",
+    "lifecycle.sinks[].secret",
+];
 
 const WARNING: &str = "starts or ends with whitespace, a line break or a byte order mark; it is used both with and \
                        without them. Remove them unless the other side has them too";
@@ -22,9 +26,7 @@ const WARNING: &str = "starts or ends with whitespace, a line break or a byte or
 pub(super) fn add_trimmed(key: &str, source: &mut SourceSpec, findings: &mut Findings) {
     add_to_verify(&child(key, "verify"), source, findings);
     for (at, sink) in source.sinks.iter_mut().enumerate() {
-        if let SinkSpec::Http(sink) = sink {
-            add_to_sink(&element(&child(key, "sinks"), at), sink, findings);
-        }
+        add_to_sink(&element(&child(key, "sinks"), at), sink, findings);
     }
 }
 
@@ -44,7 +46,8 @@ fn add_to_verify(key: &str, source: &mut SourceSpec, findings: &mut Findings) {
     }
 }
 
-fn add_to_sink(key: &str, sink: &mut HttpSinkSpec, findings: &mut Findings) {
+pub(super) fn add_to_sink(key: &str, sink: &mut SinkSpec, findings: &mut Findings) {
+    let SinkSpec::Http(sink) = sink else { return };
     let written = sink.secret.as_ref().map(SinkSecret::secrets).unwrap_or_default().to_vec();
     let Some(clean) = without_stray_bytes(&written) else { return };
 

@@ -63,7 +63,7 @@ pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
 impl Config {
     /// Returns a warning if `environment` names a proxy that deliveries do not use.
     pub(crate) fn proxy_warning(&self, environment: &Environment) -> Option<String> {
-        let mut sinks = self.sources.values().flat_map(|source| &source.sinks);
+        let mut sinks = self.sinks();
         let may_use_http = self.source_store.kind != SourceStoreType::Static
             || sinks.any(|sink| matches!(sink.kind(), SinkKind::Http(_)));
         if self.egress.proxy.is_some() || !self.has_role(Role::Dispatch) || !may_use_http {

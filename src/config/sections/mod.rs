@@ -11,6 +11,7 @@ mod batcher;
 pub(super) mod claim_check;
 pub(super) mod control;
 mod dedupe;
+pub(crate) mod destinations;
 pub(super) mod dispatch;
 pub(super) mod egress;
 pub(crate) mod health;
@@ -52,6 +53,8 @@ pub(super) fn keys() -> Vec<(String, Kind)> {
     let object_store: Vec<_> =
         object_store.iter().map(|(key, kind)| (key.as_str(), *kind)).collect();
 
+    let destination = destinations::keys();
+
     let sections: [(&str, &[(&str, Kind)]); _] = [
         ("", &[("edition", Kind::Whole { min: 2027, max: 2027 })]),
         ("node", node::KEYS),
@@ -86,6 +89,8 @@ pub(super) fn keys() -> Vec<(String, Kind)> {
         ("sources.*", sources::KEYS),
         ("intake", intake::KEYS),
         ("sources.*.sinks[]", sinks::KEYS),
+        ("sources.*.sinks[]", &[("destination", Kind::Text)]),
+        ("destinations.*", &destination),
         ("lifecycle.sinks[]", sinks::KEYS),
         ("storage", storage::KEYS),
         ("storage", &object_store),
@@ -144,6 +149,7 @@ pub(crate) fn check(config: &Config, adapters: &dyn AdapterChecks) -> Result<(),
     claim_check::check(config, adapters, &mut errors);
     pull::check(config, adapters, &mut errors);
     intake::check(config, adapters, &mut errors);
+    destinations::check(config, &mut errors);
     intake::check_peers(config, &mut errors);
     storage::check(config, &mut errors);
     archive::check(config, &mut errors);

@@ -1,4 +1,4 @@
-//! The keys of a sink, in `sources` and in `lifecycle`.
+//! The keys of a sink, in `sources`, `destinations` and `lifecycle`.
 
 use ankusa_actors::model::pull::MAX_LEASE_MS;
 use ankusa_actors::model::rate_limit::MAX_HOOKS;
@@ -6,7 +6,7 @@ use ankusa_actors::model::retry::Retries;
 use ankusa_actors::model::sink_policy::{MAX_COUNT, MAX_DELAY_MS, MAX_RETRY_MS, timeout_conflict};
 use ankusa_actors::model::sink_spec::broker::MAX_MESSAGE_BYTES;
 use ankusa_actors::model::sink_spec::{
-    BrokerSinkSpec, MAX_RESPONSE_BYTES, MAX_TIMEOUT_MS, PullSpec,
+    BrokerSinkSpec, KEYS_OF_SOURCE, MAX_RESPONSE_BYTES, MAX_TIMEOUT_MS, PullSpec,
 };
 use serde_json::{Map, Value};
 
@@ -41,6 +41,12 @@ impl SinkKeys {
     /// The keys of a mapping whose `type` is missing or invalid.
     pub(in crate::config) fn without_type() -> Self {
         Self { required: vec!["type"], known: Vec::new() }
+    }
+
+    /// The keys of a sink that refers to a destination.
+    pub(in crate::config) fn of_reference() -> Self {
+        let known = [&["destination"][..], &KEYS_OF_SOURCE, &["accepted_responses"]].concat();
+        Self { required: vec!["destination"], known }
     }
 }
 
@@ -111,11 +117,12 @@ pub(in crate::config) fn auth_keys_of(kind: Option<&str>, auth_kind: Option<&str
 pub(crate) fn unknown_in_sink(sink: &Map<String, Value>) -> Vec<String> {
     let mut warnings = Vec::new();
     let kind = sink.get("type").and_then(Value::as_str).unwrap_or_default();
-    if !TYPES.contains(&kind) {
+    if !TYPES.contains(&kind) && !sink.contains_key("destination") {
         warnings.push(format!("type: must be one of {}", TYPES.join(", ")));
     }
 
-    let known: Vec<&str> = TYPES.iter().flat_map(|kind| keys_of(kind).known).collect();
+    let known: Vec<&str> =
+        TYPES.iter().flat_map(|kind| keys_of(kind).known).chain(["destination"]).collect();
     for key in sink.keys().filter(|key| !known.contains(&key.as_str())) {
         warnings.push(format!("{key}: unknown key"));
     }

@@ -138,10 +138,12 @@ pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
     }
 }
 
+pub(super) fn unsupported(key: String, why: &str) -> ConfigError {
+    ConfigError::at(key, format!("is not supported with wal.type none: {why}"))
+}
+
 /// Returns the errors of a source in direct mode. `key` is its path in the configuration, or empty for the API.
 pub(crate) fn source_errors(key: &str, source: &SourceSpec) -> Vec<ConfigError> {
-    let unsupported =
-        |key, why| ConfigError::at(key, format!("is not supported with wal.type none: {why}"));
     let mut errors = Vec::new();
 
     if source.dedupe.is_some() {
@@ -164,18 +166,22 @@ pub(crate) fn source_errors(key: &str, source: &SourceSpec) -> Vec<ConfigError> 
             errors.push(unsupported(element(&list, at), "a pull sink needs the node's queue"));
             continue;
         }
-        // Every type of sink serializes these keys only if they differ from their defaults.
-        let given = serde_json::to_value(sink).unwrap_or_default();
-        for (name, why) in QUEUE_KEYS.into_iter().filter(|(name, _)| given.get(name).is_some()) {
-            errors.push(unsupported(child(&element(&list, at), name), why));
-        }
+        errors.extend(sink_errors(&element(&list, at), sink));
     }
     errors
 }
 
+/// Returns an error for each key of the sink at `key` that needs the queue.
+pub(super) fn sink_errors(key: &str, sink: &SinkSpec) -> impl Iterator<Item = ConfigError> {
+    // Every type of sink serializes these keys only if they differ from their defaults.
+    let given = serde_json::to_value(sink).unwrap_or_default();
+    let keys = QUEUE_KEYS.into_iter().filter(move |(name, _)| given.get(name).is_some());
+    keys.map(move |(name, why)| unsupported(child(key, name), why))
+}
+
 /// Whether a node in direct mode may check bodies in.
 pub(super) fn writes_claims(config: &Config) -> bool {
-    let mut sinks = config.sources.values().flat_map(|source| &source.sinks);
+    let mut sinks = config.sinks();
     config.wal.kind == WalType::None && sinks.any(|sink| matches!(sink.kind(), SinkKind::Broker(_)))
 }
 

@@ -14,6 +14,7 @@ mod catch_up;
 pub mod control;
 mod dead_letters;
 mod deliveries;
+mod destinations;
 pub mod documents;
 mod erase;
 mod erase_hooks;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ankusa_actors::api::ApiError;
 use ankusa_actors::api::config::{
-    Configuration, GetConfig, ReloadConfig, ReloadReport, ReloadStatus,
+    Configuration, GetConfig, ReloadConfig, ReloadQuery, ReloadReport, ReloadStatus,
 };
 use ankusa_actors::model::audit::Caller;
 use ankusa_actors::supervision::{Crash, Slot};
@@ -19,6 +19,8 @@ use crate::config::{Config, redacted};
 pub(crate) enum ReloaderMsg {
     /// Read the file and apply it. `force` also applies an ambiguous change of sinks.
     Reload { force: bool, caller: Caller, reply: oneshot::Sender<Result<Reloaded, ReloadError>> },
+    /// Return what a reload would, and apply nothing.
+    DryRun { force: bool, reply: oneshot::Sender<Result<Reloaded, ReloadError>> },
     /// Panic, for a drill.
     Crash,
 }
@@ -88,6 +90,13 @@ impl LiveConfig {
         self.reloader.cast(ReloaderMsg::Reload { force, caller, reply });
         result.await.ok()
     }
+
+    /// Like [`Self::reload`], without any effect.
+    async fn dry_run(&self, force: bool) -> Option<Result<Reloaded, ReloadError>> {
+        let (reply, result) = oneshot::channel();
+        self.reloader.cast(ReloaderMsg::DryRun { force, reply });
+        result.await.ok()
+    }
 }
 
 pub(super) fn routes() -> Table<Api> {
@@ -100,12 +109,21 @@ async fn show(api: Api, _: ApiRequest<GetConfig>) -> Handled<GetConfig> {
 }
 
 async fn reload(api: Api, request: ApiRequest<ReloadConfig>) -> Handled<ReloadConfig> {
-    let caller = api.admin.audit.caller().clone();
-    let result = api.sources.config.reload(request.query.force, caller).await;
+    let ReloadQuery { force, dry_run } = request.query;
+    let config = &api.sources.config;
+    let result = if dry_run {
+        config.dry_run(force).await
+    } else {
+        config.reload(force, api.admin.audit.caller().clone()).await
+    };
     let Reloaded { changed, warnings } =
         result.unwrap_or(Err(ReloadError::Unavailable("the reloader is restarting")))?;
 
-    let status = if changed.is_empty() { ReloadStatus::Unchanged } else { ReloadStatus::Reloaded };
+    let status = match (changed.is_empty(), dry_run) {
+        (true, _) => ReloadStatus::Unchanged,
+        (false, true) => ReloadStatus::WouldReload,
+        (false, false) => ReloadStatus::Reloaded,
+    };
     Ok(Reply::json(ReloadReport { status, changed, warnings }))
 }
 

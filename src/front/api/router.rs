@@ -21,6 +21,7 @@ use super::auth::Authorizer;
 use super::backup;
 use super::blob;
 use super::deliveries;
+use super::destinations;
 use super::erase;
 use super::limits;
 use super::queue;
@@ -91,6 +92,7 @@ pub(super) fn admin_table() -> Table<Api> {
         .merge(reload::routes())
         .merge(queue::routes())
         .merge(deliveries::routes())
+        .merge(destinations::routes())
         .merge(super::history::routes())
         .merge(super::hooks::routes())
         .merge(super::names::routes())

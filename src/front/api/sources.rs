@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ankusa_actors::api::sources::{
-    CreateSource, DeleteSource, GetSource, ListSources, ReplaceSource, Source, SourceList,
-    SourcePath, UnreadableSource,
+    CreateSource, DeleteSource, GetSource, ListAllSources, ListSources, PatchSource, ReplaceSource,
+    Source, SourceList, SourcePage, SourcePath, SourcesQuery, UnreadableSource,
 };
 use ankusa_actors::api::{ApiError, Json};
 use ankusa_actors::edge::{SourceChange, SourceStoreError};
@@ -23,7 +23,9 @@ use super::request::{ApiRequest, read_body};
 use super::router::Api;
 use super::table::Table;
 use crate::config::sections::sources::default_warning;
-use crate::config::{AddedDefaults, Config, ConfigErrors, NAME, json_object, keep_secrets};
+use crate::config::{
+    AddedDefaults, Config, ConfigErrors, NAME, json_object, keep_secrets, patched_source,
+};
 use crate::sources::SourceRules;
 use crate::sources::source_change::SourceSummary;
 
@@ -39,8 +41,11 @@ pub(crate) struct SourcesApi {
 
 const NOT_FOUND: ApiError = ApiError::SourceNotFound { message: None };
 
+/// The most times that a patch is applied to a source that other requests keep changing.
+const PATCH_TRIES: usize = 8;
+
 pub(super) fn routes() -> Table<Api> {
-    Table::new().add(list).add(create).add(show).add(replace).add(delete)
+    Table::new().add(list).add(list_all).add(create).add(show).add(replace).add(patch).add(delete)
 }
 
 async fn list(api: Api, request: ApiRequest<ListSources>) -> Handled<ListSources> {
@@ -64,16 +69,51 @@ async fn list(api: Api, request: ApiRequest<ListSources>) -> Handled<ListSources
     Ok(Reply::json(SourceList { tenant: tenant.to_owned(), entries, unreadable }))
 }
 
+async fn list_all(api: Api, request: ApiRequest<ListAllSources>) -> Handled<ListAllSources> {
+    let SourcesQuery { search, destination_name, page } = request.query;
+    let search = search.unwrap_or_default().trim().to_ascii_lowercase();
+    let is_found = |text: &str| text.to_ascii_lowercase().contains(&search);
+
+    let set = api.admin.sources()?;
+    let mut matching: Vec<_> = set.sources.iter().collect();
+    matching.retain(|source| {
+        let mut used = source.answers.destinations.values();
+        (is_found(&source.id) || is_found(&source.tenant))
+            && destination_name.as_ref().is_none_or(|name| used.any(|used| used.name == *name))
+    });
+
+    // The cursor is the id of the previous page's last source.
+    let first = matching.partition_point(|source| Some(&source.id) <= page.cursor.as_ref());
+    let (listed, later) = matching[first..].split_at(page.limit().min(matching.len() - first));
+    let config = api.sources.config.now();
+    let rules = &api.sources.rules;
+    let entry = |id: &str| match stored_source(&set, id) {
+        Some(stored) => Some(rules.stored(stored)),
+        None => Some(rules.entry(id, id, config.sources.get(id)?, None)),
+    };
+
+    let unreadable = set.unreadable.iter().map(|(name, why)| (name.source_id(), why.clone()));
+    let unreadable = unreadable.filter(|(id, _)| page.cursor.is_none() && is_found(id));
+    Ok(Reply::json(SourcePage {
+        entries: listed.iter().filter_map(|source| entry(&source.id)).collect(),
+        total: matching.len(),
+        unreadable: unreadable.map(|(name, reason)| UnreadableSource { name, reason }).collect(),
+        next_cursor: listed.last().filter(|_| !later.is_empty()).map(|last| last.id.clone()),
+    }))
+}
+
+fn stored_source<'a>(set: &'a SourceSet, id: &str) -> Option<&'a Arc<StoredSource>> {
+    let (tenant, name) = id.split_once('.')?;
+    set.stored.get(&SourceName { tenant: tenant.to_owned(), name: name.to_owned() })
+}
+
 /// Returns the settings of a configured or a runtime source.
 pub(super) fn spec_of<'a>(
     config: &'a Config,
     set: &'a SourceSet,
     id: &str,
 ) -> Option<&'a SourceSpec> {
-    let stored = id.split_once('.').and_then(|(tenant, name)| {
-        set.stored.get(&SourceName { tenant: tenant.to_owned(), name: name.to_owned() })
-    });
-    stored.map(|stored| &stored.spec).or_else(|| config.sources.get(id))
+    stored_source(set, id).map(|stored| &stored.spec).or_else(|| config.sources.get(id))
 }
 
 fn of_tenant<'a>(
@@ -113,11 +153,7 @@ async fn show(api: Api, request: ApiRequest<GetSource>) -> Handled<GetSource> {
         return Ok(source_reply(&api, stored, Vec::new()));
     }
     if let Some(reason) = set.unreadable.get(&name) {
-        return Err(ApiError::CorruptValue {
-            family: "default".to_owned(),
-            key: name.source_id(),
-            reason: reason.clone(),
-        });
+        return Err(corrupt(&name, reason));
     }
 
     let config = api.sources.config.now();
@@ -128,19 +164,80 @@ async fn show(api: Api, request: ApiRequest<GetSource>) -> Handled<GetSource> {
 
 async fn replace(api: Api, request: ApiRequest<ReplaceSource>) -> Handled<ReplaceSource> {
     let ApiRequest { path, query, body, head, .. } = request;
-    let name = full_name(&path)?;
+    let (change, body) = Change::read(&api, &path, &head.headers, body, query.force).await?;
+    let stored = api.admin.sources()?.stored.get(&change.name).cloned();
+    store(&api, change, stored, body).await
+}
 
-    refresh(&api).await?;
-    check_before_continue(&api, &name, &head.headers)?;
-    must_be_writable(&api)?;
-    let mut expected = expected_revision(&head.headers)?;
+async fn patch(api: Api, request: ApiRequest<PatchSource>) -> Handled<PatchSource> {
+    let ApiRequest { path, query, body, head, .. } = request;
+    let (change, patch) = Change::read(&api, &path, &head.headers, body, query.force).await?;
 
-    let body = read_object(body).await?;
-    must_be_stored(&api, &name)?;
+    let mut tries = 1;
+    loop {
+        let set = api.admin.sources()?;
+        let unreadable = set.unreadable.get(&change.name).map(|why| corrupt(&change.name, why));
+        let stored =
+            set.stored.get(&change.name).cloned().ok_or(unreadable.unwrap_or(NOT_FOUND))?;
+        drop(set);
+
+        let body = patched_source(&change.name, &stored.spec, &patch);
+        let body = body.map_err(|error| not_a_source(&error.into()))?;
+        let expected = change.expected.or(Some(stored.revision));
+        match store(&api, Change { expected, ..change.clone() }, Some(stored), body).await {
+            // Another request has changed the source meanwhile, and this one asks for no revision.
+            Err(ApiError::RevisionMismatch { .. })
+                if change.expected.is_none() && tries < PATCH_TRIES =>
+            {
+                tries += 1;
+                refresh(&api).await?;
+            }
+            result => return result,
+        }
+    }
+}
+
+/// The terms of a request that changes an existing source.
+#[derive(Clone)]
+struct Change {
+    name: SourceName,
+    /// The revision that the source must have.
+    expected: Option<u64>,
+    force: bool,
+}
+
+impl Change {
+    /// Checks that the source can be changed, and also returns the request's body.
+    async fn read(
+        api: &Api,
+        path: &SourcePath,
+        headers: &HeaderMap,
+        body: Body,
+        force: bool,
+    ) -> Result<(Self, Map<String, Value>), ApiError> {
+        let name = full_name(path)?;
+        refresh(api).await?;
+        check_before_continue(api, &name, headers)?;
+        must_be_writable(api)?;
+        let expected = expected_revision(headers)?;
+
+        let body = read_object(body).await?;
+        must_be_stored(api, &name)?;
+        Ok((Self { name, expected, force }, body))
+    }
+}
+
+/// Replaces a source by `body`. `stored` is its present definition, unless that is unreadable.
+async fn store(
+    api: &Api,
+    change: Change,
+    stored: Option<Arc<StoredSource>>,
+    body: Map<String, Value>,
+) -> Result<Reply<Json<Source>>, ApiError> {
+    let Change { name, mut expected, force } = change;
 
     // A redacted value in the body keeps the stored secret. The defaults come first, because `as_provider` decides who gets one.
     let (mut body, added) = api.sources.with_defaults(&name, body)?;
-    let stored = api.admin.sources()?.stored.get(&name).cloned();
     if let Some(stored) = &stored
         && keep_secrets(&mut body, &stored.spec)
     {
@@ -158,10 +255,10 @@ async fn replace(api: Api, request: ApiRequest<ReplaceSource>) -> Handled<Replac
     }
 
     let (replaced, delivery_warnings) =
-        api.admin.replace_source(name, Box::new(spec), expected, query.force).await?;
+        api.admin.replace_source(name, Box::new(spec), expected, force).await?;
     warnings.extend(delivery_warnings);
     let replaced = replaced.ok_or(NOT_FOUND)?;
-    Ok(source_reply(&api, &replaced, warnings))
+    Ok(source_reply(api, &replaced, warnings))
 }
 
 async fn delete(api: Api, request: ApiRequest<DeleteSource>) -> Handled<DeleteSource> {
@@ -283,6 +380,14 @@ fn source_reply(api: &Api, stored: &StoredSource, warnings: Vec<String>) -> Repl
     match HeaderValue::try_from(format!("\"{}\"", stored.revision)) {
         Ok(etag) => reply.header(ETAG, etag),
         Err(_) => reply,
+    }
+}
+
+fn corrupt(name: &SourceName, reason: &str) -> ApiError {
+    ApiError::CorruptValue {
+        family: "default".to_owned(),
+        key: name.source_id(),
+        reason: reason.to_owned(),
     }
 }
 

@@ -40,6 +40,7 @@ const SCRIPTS: &[(&str, &str)] = assets![
     "app.js",
     "body.js",
     "chart.js",
+    "destinations.js",
     "dom.js",
     "erase.js",
     "format.js",

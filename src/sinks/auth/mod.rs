@@ -7,7 +7,7 @@ mod aws;
 mod bearer;
 mod endpoint;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkAuth, SinkSpecError, SinkTls};
 use ankusa_actors::ports::{BlobError, Clock};
@@ -42,6 +42,17 @@ pub(super) struct Auth {
     credentials: Rotating<Credentials>,
     url: Url,
     clock: Arc<dyn Clock>,
+}
+
+/// The credentials of a destination. Its sinks share one token, because identity providers limit token requests.
+#[derive(Default)]
+pub(crate) struct SharedLogin(OnceLock<Arc<Auth>>);
+
+impl SharedLogin {
+    /// Returns the credentials of the destination's first sink, which may be `own`.
+    pub(super) fn or(&self, own: Arc<Auth>) -> Arc<Auth> {
+        Arc::clone(self.0.get_or_init(|| own))
+    }
 }
 
 /// What is built from one version of the credential files.
@@ -81,13 +92,13 @@ impl Auth {
         url: &Url,
         outbound: &Outbound,
         files: Option<CredentialFiles>,
-    ) -> Result<Option<Box<Self>>, SinkSpecError> {
+    ) -> Result<Option<Arc<Self>>, SinkSpecError> {
         let Some(spec) = sink.auth.as_deref() else { return Ok(None) };
         check_conflicts(sink, spec, url)?;
         let auth = Self::new(spec, url, outbound, files);
         let below =
             |error: SinkSpecError| SinkSpecError::new(format!("auth.{}", error.key), error.problem);
-        Ok(Some(Box::new(auth.map_err(below)?)))
+        Ok(Some(Arc::new(auth.map_err(below)?)))
     }
 
     /// The key of an error is relative to `auth`.

@@ -84,6 +84,8 @@ pub(crate) struct AttemptCandidate {
     pub(crate) attempts: u32,
     /// See [`crate::dispatch::rows::job::gives_way`].
     pub(crate) gives_way: bool,
+    /// See [`crate::dispatch::rows::targets::SinkTarget::member`].
+    pub(crate) member: Option<usize>,
 }
 
 /// The rows that wait for the end of an outage.
@@ -423,22 +425,29 @@ impl CircuitBreaker {
         BreakerEffects { transition, has_ended_outage, plan: RetryPlan::Backoff }
     }
 
+    /// Whether there is an outage, and the sink itself has caused it.
+    pub(super) fn is_down(&self) -> bool {
+        self.outage.as_ref().is_some_and(|outage| outage.kind.is_of_sink())
+    }
+
+    /// A sink that has accepted a later hook is up, so the hook `seq` is the likely cause of its own 502 or 503.
+    pub(super) fn likely_kind(&self, kind: FailureKind, seq: Seq) -> FailureKind {
+        let is_overtaken = self.last_success.is_some_and(|last| last.newest > seq);
+        let is_of_hook = kind == FailureKind::Gateway && is_overtaken && !self.is_down();
+        if is_of_hook { FailureKind::Handler } else { kind }
+    }
+
     fn failed(
         &mut self,
         probe: Option<Probe>,
         observed: ObservedAttempt,
-        mut kind: FailureKind,
+        kind: FailureKind,
         policy: &BreakerPolicy,
         now: Instant,
     ) -> BreakerEffects {
         let candidate = observed.candidate;
-
-        // A sink that has accepted a later hook is up, so this hook is the likely cause of its 502 or 503.
-        let was_down = self.outage.as_ref().is_some_and(|outage| outage.kind.is_of_sink());
-        let is_overtaken = self.last_success.is_some_and(|last| last.newest > candidate.seq);
-        if kind == FailureKind::Gateway && is_overtaken && !was_down {
-            kind = FailureKind::Handler;
-        }
+        let was_down = self.is_down();
+        let kind = self.likely_kind(kind, candidate.seq);
         let own_plan = if kind.may_have_run() { RetryPlan::Repeat } else { RetryPlan::Backoff };
 
         // A probe that reaches the handler ends the sink's outage. Any other such attempt began before that outage.

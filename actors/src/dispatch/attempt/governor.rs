@@ -7,8 +7,9 @@ use tokio::time::Instant;
 
 use super::breaker::{
     AttemptCandidate, BreakerEffects, BreakerPolicy, BreakerTransition, CircuitBreaker, HeldRows,
-    ObservedAttempt, Probe, SinkSignal,
+    ObservedAttempt, SinkSignal,
 };
+use super::members::{BreakerProbe, Breakers};
 use super::overload::{AllowedStarts, AttemptStart, OverloadControl};
 use super::pacer::Pacer;
 use crate::model::ids::Seq;
@@ -18,6 +19,8 @@ use crate::model::sink_policy::SinkPolicy;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SinkChanges {
     pub(crate) breaker: BreakerEffects,
+    /// The change of a member's own breaker. The other fields are then about its destination.
+    pub(crate) of_member: Option<BreakerTransition>,
     /// The sink has started to throttle, and is paused for this long.
     pub(crate) pause: Option<Duration>,
     /// Timeouts have reduced the concurrency to this.
@@ -30,7 +33,7 @@ pub(crate) struct SinkChanges {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BegunAttempt {
     /// Set if the attempt is a probe of the circuit breaker.
-    pub(crate) probe: Option<Probe>,
+    pub(crate) probe: Option<BreakerProbe>,
     pub(crate) is_breaker_open: bool,
     start: AttemptStart,
 }
@@ -57,7 +60,7 @@ pub(crate) struct GovernorState {
 
 #[derive(Debug)]
 pub(crate) struct SinkGovernor {
-    pub(crate) breaker: CircuitBreaker,
+    pub(crate) breakers: Breakers,
     pub(crate) pacer: Pacer,
     overload: OverloadControl,
     /// The reduced concurrency at the last report.
@@ -69,7 +72,7 @@ pub(crate) struct SinkGovernor {
 impl SinkGovernor {
     pub(crate) fn new(policy: SinkPolicy, now: Instant) -> Self {
         Self {
-            breaker: CircuitBreaker::default(),
+            breakers: Breakers::default(),
             pacer: Pacer::new(policy, now),
             overload: OverloadControl::new(policy.slow_start_ms.map(Duration::from_millis), now),
             reported_reduction: None,
@@ -77,17 +80,25 @@ impl SinkGovernor {
         }
     }
 
-    pub(crate) fn state(&self, now: Instant) -> GovernorState {
+    /// Applies the current settings of a destination. Its circuit breakers, and an unchanged rate limit, continue.
+    pub(super) fn redefine(&mut self, policy: SinkPolicy, now: Instant) {
+        let previous = std::mem::replace(self, Self::new(policy, now));
+        self.pacer.continue_from(&previous.pacer);
+        self.breakers = previous.breakers;
+    }
+
+    pub(crate) fn state(&self, member: Option<usize>, now: Instant) -> GovernorState {
+        let breaker = self.breakers.deciding(member);
         GovernorState {
-            breaker: self.breaker.state(),
-            is_open: self.breaker.is_open(),
+            breaker: breaker.state(),
+            is_open: breaker.is_open(),
             reduced_concurrency: self.overload.reduced_concurrency(now),
         }
     }
 
     /// The rows that the overload limit allows in addition to `concurrent` attempts. It never delays a probe.
     pub(crate) fn allowed_starts(&self, concurrent: usize, now: Instant) -> AllowedStarts {
-        if self.breaker.held_rows() == HeldRows::All {
+        if self.breakers.shared.held_rows() == HeldRows::All {
             return AllowedStarts::Any(1);
         }
         self.overload.allowed_starts(concurrent, now)
@@ -120,8 +131,11 @@ impl SinkGovernor {
         } else {
             self.overload.begin(candidate.attempts == 0, concurrent, now)
         };
-        let probe = self.breaker.begin(candidate, now);
-        BegunAttempt { probe, is_breaker_open: self.breaker.is_open(), start }
+
+        let is_of_member = self.breakers.deciding_member(candidate.member).is_some();
+        let breaker = self.breakers.deciding_mut(candidate.member);
+        let probe = breaker.begin(candidate, now).map(|cause| BreakerProbe { cause, is_of_member });
+        BegunAttempt { probe, is_breaker_open: breaker.is_open(), start }
     }
 
     /// Records the end of an attempt, which `took` this long.
@@ -143,13 +157,15 @@ impl SinkGovernor {
         let pause = self.update_pacer(observed, load, policy, now);
 
         // Only a probe ends an outage. Another success overlapped the failures, so there was no outage to recover from.
-        let breaker = self.breaker.end(begun.probe, observed, policy, now);
+        let (breaker, own) = self.breakers.end(begun.probe, observed, policy, now);
         if breaker.has_ended_outage && begun.probe.is_some() {
             self.new_after = observed.mark;
             self.recovered(now);
         }
 
-        let mut changes = SinkChanges { breaker, pause, ..self.take_changes(now) };
+        let mut changes =
+            SinkChanges { breaker, of_member: own.transition, pause, ..self.take_changes(now) };
+        changes.breaker.has_ended_outage |= own.has_ended_outage;
         // A success lowers the limit only when it undoes growth, which is not reported.
         if observed.signal == SinkSignal::Ok {
             changes.reduced_to = None;
@@ -205,8 +221,11 @@ impl SinkGovernor {
 
     /// Closes the circuit breaker and ends the pause after a throttle. If the worker is still down, the breaker opens again
     /// before the backlog uses up attempts. Outside an outage, it also ends the overload limit.
-    pub(crate) fn reset(&mut self, now: Instant) -> SinkChanges {
-        let before = std::mem::take(&mut self.breaker);
+    pub(crate) fn reset(&mut self, member: Option<usize>, now: Instant) -> SinkChanges {
+        let own = member.and_then(|member| self.breakers.of_members.get_mut(&member));
+        let was_own_open = own.map(std::mem::take).as_ref().is_some_and(CircuitBreaker::is_open);
+
+        let before = std::mem::take(&mut self.breakers.shared);
         self.pacer.end_pause(now);
 
         let has_ended_outage = before.held_rows() != HeldRows::None;
@@ -218,6 +237,7 @@ impl SinkGovernor {
 
         let transition = before.is_open().then_some(BreakerTransition::Closed);
         let breaker = BreakerEffects { transition, has_ended_outage, ..BreakerEffects::default() };
-        SinkChanges { breaker, ..self.take_changes(now) }
+        let of_member = was_own_open.then_some(BreakerTransition::Closed);
+        SinkChanges { breaker, of_member, ..self.take_changes(now) }
     }
 }

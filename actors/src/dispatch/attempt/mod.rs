@@ -5,6 +5,7 @@
 mod arrival_gaps;
 pub(super) mod breaker;
 pub(super) mod governor;
+mod members;
 pub(super) mod overload;
 mod pacer;
 mod results;

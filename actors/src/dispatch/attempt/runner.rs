@@ -4,21 +4,19 @@
 //! owns the tasks, so they are aborted when it stops or crashes. Results go into a list, and the mailbox carries a wake-up
 //! for the first result of a batch and for a full batch, not a message per row.
 
+mod reports;
 mod slot;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use ractor::ActorRef;
 use tokio::time::{Instant, timeout};
-use tracing::{info, warn};
 
 use self::slot::run_slot;
 use super::arrival_gaps::HookArrival;
-use super::breaker::{
-    AttemptCandidate, BreakerGate, BreakerTransition, ObservedAttempt, SinkSignal,
-};
+use super::breaker::{AttemptCandidate, BreakerGate, CircuitBreaker, ObservedAttempt, SinkSignal};
 use super::governor::{GovernorState, SinkChanges};
 use super::scheduler::{AttemptEffects, AttemptPermit, NewItem, Scheduler, StartedItem};
 use super::sink_queue::Schedulable;
@@ -33,7 +31,7 @@ use crate::dispatch::rows::targets::{SinkTarget, SinkTargets};
 use crate::dispatch::rows::timing::Timing;
 use crate::dispatch::shares::SinkPace;
 use crate::dispatch::{DispatchMsg, canary};
-use crate::model::ids::TenantOrd;
+use crate::model::ids::{DEFAULT_TENANT, TenantOrd};
 use crate::model::keys::{ClaimedKey, LaneKey};
 use crate::model::reply::WorkerReply;
 use crate::model::sink_policy::SinkPolicy;
@@ -44,9 +42,6 @@ use crate::queue::SyncedMark;
 use crate::supervision::Tasks;
 use crate::tallies::Tallies;
 
-/// Fixed, because operators filter logs by it.
-const LOG_TARGET: &str = "ankusa_actors::dispatch::attempts";
-
 /// An attempt that runs longer is stalled: it releases its slot and keeps running.
 pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(1);
 
@@ -56,7 +51,8 @@ const TIE_GRACE: Duration = Duration::from_millis(100);
 impl Schedulable for DeliveryJob {
     fn candidate(&self) -> AttemptCandidate {
         let gives_way = Self::gives_way(self);
-        AttemptCandidate { seq: self.claimed.seq, attempts: self.row.attempts, gives_way }
+        let member = self.target.member();
+        AttemptCandidate { seq: self.claimed.seq, attempts: self.row.attempts, gives_way, member }
     }
 
     fn arrival(&self) -> Option<HookArrival> {
@@ -66,6 +62,10 @@ impl Schedulable for DeliveryJob {
             is_replayed: self.row.replay.is_some(),
         };
         (self.timing != Timing::Interactive && !is_repeat).then_some(arrival)
+    }
+
+    fn shares_concurrency(&self) -> bool {
+        self.target.member().is_some() && self.envelope.tenant() != DEFAULT_TENANT
     }
 
     fn policy(&self) -> SinkPolicy {
@@ -162,37 +162,41 @@ impl AttemptRunner {
     }
 
     pub(crate) fn pace(&self, target: &SinkTarget) -> SinkPace {
-        self.shared.inner().scheduler.pace(&target.key, Instant::now())
+        self.shared.inner().scheduler.pace(&target.limits_key, Instant::now())
     }
 
     /// See [`Scheduler::gate`].
     pub(crate) fn gate(&self, target: &SinkTarget, gives_way: bool) -> BreakerGate {
-        self.shared.inner().scheduler.gate(&target.key, gives_way, Instant::now())
+        self.shared.inner().scheduler.gate(
+            &target.limits_key,
+            target.member(),
+            gives_way,
+            Instant::now(),
+        )
     }
 
-    /// See [`Scheduler::hold`].
-    pub(crate) fn hold(&self, target: &SinkTarget, candidate: AttemptCandidate) -> bool {
-        self.shared.inner().scheduler.hold(&target.key, candidate)
+    /// Changes the circuit breaker that decides for a sink's rows. Returns `None` if the sink has had none.
+    pub(crate) fn with_breaker<R>(
+        &self,
+        target: &SinkTarget,
+        change: impl FnOnce(&mut CircuitBreaker) -> R,
+    ) -> Option<R> {
+        self.shared.inner().scheduler.breaker(&target.limits_key, target.member()).map(change)
     }
 
-    /// See [`Scheduler::skip_turn`].
-    pub(crate) fn skip_turn(&self, target: &SinkTarget) {
-        self.shared.inner().scheduler.skip_turn(&target.key);
-    }
-
-    /// See [`Scheduler::follow_retry`].
-    pub(crate) fn follow_retry(&self, target: &SinkTarget, at: Instant) {
-        self.shared.inner().scheduler.follow_retry(&target.key, at);
+    /// Whether the sink shares a destination that has an outage.
+    pub(crate) fn is_destination_down(&self, target: &SinkTarget) -> bool {
+        target.member().is_some() && self.shared.inner().scheduler.is_down(&target.limits_key)
     }
 
     /// Returns the wait of a job, if it is queued and cannot start.
     pub(crate) fn wait_of_job(&self, target: &SinkTarget, claim: ClaimedKey) -> Option<Wait> {
         let inner = self.shared.inner();
         let is_wanted = |job: &DeliveryJob| job.claimed.key() == claim;
-        if inner.scheduler.is_queued(&target.key, is_wanted) {
+        if inner.scheduler.is_queued(&target.limits_key, is_wanted) {
             inner.wait_of_sink(target, claim.tenant)
         } else {
-            inner.scheduler.wait_of_interactive(&target.key, is_wanted, Instant::now())
+            inner.scheduler.wait_of_interactive(&target.limits_key, is_wanted, Instant::now())
         }
     }
 
@@ -231,19 +235,23 @@ impl AttemptRunner {
     }
 
     pub(crate) fn state(&self, target: &SinkTarget) -> GovernorState {
-        self.shared.inner().scheduler.state(&target.key, Instant::now())
+        self.shared.inner().scheduler.state(&target.limits_key, target.member(), Instant::now())
     }
 
     /// Closes a sink's circuit breaker and ends its pause after a throttle. Returns whether the breaker was open.
     pub(crate) fn reset(&self, target: &SinkTarget) -> bool {
-        let changes = self.shared.inner().scheduler.reset(&target.key, Instant::now());
+        let changes = self.shared.inner().scheduler.reset(
+            &target.limits_key,
+            target.member(),
+            Instant::now(),
+        );
         self.shared.report(target, changes);
-        changes.breaker.transition.is_some()
+        changes.breaker.transition.or(changes.of_member).is_some()
     }
 
     /// Queues a job, with the weight of its tenant.
     pub(crate) fn push(&self, job: DeliveryJob, weight: u32) {
-        let key = job.target.key;
+        let (key, member) = (job.target.limits_key, job.target.member());
         let now = Instant::now();
         let mut inner = self.shared.inner();
         let awaited_until =
@@ -263,7 +271,7 @@ impl AttemptRunner {
         if let Some(job) = inner.scheduler.push(&key, new, now) {
             inner.done.push(self.shared.unattempted(job, AttemptResult::Held));
         } else if let Some(until) = awaited_until {
-            inner.scheduler.add_awaited(&key, until, now);
+            inner.scheduler.add_awaited(&key, member, until, now);
         }
     }
 
@@ -298,16 +306,52 @@ impl AttemptRunner {
         removed: &[Arc<SinkTarget>],
         current: &SinkTargets,
     ) -> Vec<DeliveryJob> {
-        let retire = |old: &Arc<SinkTarget>| {
-            let next = current.successor(old).map(|next| (next.key, next.policy));
-            self.shared.inner().scheduler.retire(&old.key, next, Instant::now())
-        };
-        removed.iter().flat_map(retire).collect()
+        let now = Instant::now();
+        let (members, alone): (Vec<_>, Vec<_>) =
+            removed.iter().partition(|old| old.member().is_some());
+        let mut queued = self.suspend(members.iter().copied());
+
+        let scheduler = &mut self.shared.inner().scheduler;
+        for old in alone {
+            let successor = current.successor(old).filter(|next| next.member().is_none());
+            queued.extend(scheduler.retire(
+                &old.key,
+                successor.map(|next| (next.key, next.policy)),
+                now,
+            ));
+        }
+
+        // A destination at a new address starts without the failures of the old one.
+        for old in members {
+            let has_moved = |new: &Arc<SinkTarget>| {
+                new.limits_key == old.limits_key && !new.has_address_of(old)
+            };
+            if current.of_source(&old.source.id).iter().any(has_moved) {
+                scheduler.reset(&old.limits_key, None, now);
+            }
+        }
+        queued
     }
 
     /// See [`Scheduler::suspend`].
-    pub(crate) fn suspend(&self, target: &SinkTarget) -> Vec<DeliveryJob> {
-        self.shared.inner().scheduler.suspend(&target.key)
+    pub(crate) fn suspend<'a>(
+        &self,
+        targets: impl Iterator<Item = &'a Arc<SinkTarget>>,
+    ) -> Vec<DeliveryJob> {
+        let scheduler = &mut self.shared.inner().scheduler;
+        let mut queued = Vec::new();
+        let mut by_destination = BTreeMap::<usize, BTreeSet<usize>>::new();
+        for target in targets {
+            if let Some(member) = target.member() {
+                by_destination.entry(target.limits_key).or_default().insert(member);
+            } else {
+                queued.extend(scheduler.suspend(&target.limits_key));
+            }
+        }
+        for (key, members) in &by_destination {
+            queued.extend(scheduler.suspend_members(key, members));
+        }
+        queued
     }
 
     /// Starts as many attempts as the concurrency limits allow.
@@ -403,7 +447,7 @@ impl RunnerState {
         if self.stopping {
             return Some(Hold::Stopping.into());
         }
-        self.scheduler.wait_of_queue(&target.key, tenant, Instant::now())
+        self.scheduler.wait_of_queue(&target.limits_key, tenant, Instant::now())
     }
 
     fn is_idle_with_backlog(&self) -> bool {
@@ -516,14 +560,17 @@ impl SharedRunner {
         let mut inner = self.inner();
         let done_before = inner.done.len();
         if let Some(reply) = response.reply.filter(|_| job.timing == Timing::Event) {
-            inner.scheduler.record_reply(&target.key, reply.has_content());
+            inner.scheduler.record_reply(&target.limits_key, target.member(), reply.has_content());
         }
         let AttemptEffects { changes, held } =
-            inner.scheduler.end(&target.key, permit, observed, now);
+            inner.scheduler.end(&target.limits_key, permit, observed, now);
 
         // A new hook makes an open circuit breaker probe the worker, which may be back. So its request waits until now.
         if target.replies()
-            && matches!(inner.scheduler.gate(&target.key, false, now), BreakerGate::Hold(_))
+            && matches!(
+                inner.scheduler.gate(&target.limits_key, target.member(), false, now),
+                BreakerGate::Hold(_)
+            )
         {
             inner.waiting.release_events(|source_id| source_id == target.source.id);
         }
@@ -550,46 +597,6 @@ impl SharedRunner {
         if must_wake {
             self.wake_owner();
         }
-    }
-
-    /// Logs and counts a change in a sink's state.
-    fn report(&self, target: &SinkTarget, changes: SinkChanges) {
-        let source = &target.source.id;
-        let sink = target.sink.kind();
-        let sink_id = &target.id;
-
-        match changes.breaker.transition {
-            Some(BreakerTransition::Opened(wait)) => {
-                let for_ms = wait.as_millis();
-                warn!(target: LOG_TARGET, %source, sink, %sink_id, for_ms, "circuit breaker opened; pausing deliveries to this sink");
-                self.emit_breaker_state(target, "open");
-            }
-            Some(BreakerTransition::Closed) => {
-                info!(target: LOG_TARGET, %source, sink, %sink_id, "circuit breaker closed; resuming deliveries to this sink");
-                self.emit_breaker_state(target, "closed");
-            }
-            None => {}
-        }
-
-        if let Some(concurrency) = changes.reduced_to {
-            warn!(target: LOG_TARGET, %source, sink, %sink_id, concurrency, "deliveries time out; reducing the concurrency of this sink");
-        } else if changes.is_restored {
-            info!(target: LOG_TARGET, %source, sink, %sink_id, "timeouts no longer reduce the concurrency of this sink");
-        }
-
-        if let Some(for_ms) = changes.pause.map(|pause| pause.as_millis()) {
-            info!(target: LOG_TARGET, %source, sink, %sink_id, for_ms, "worker is throttling; slowing deliveries to this sink");
-        }
-    }
-
-    fn emit_limited(&self, target: &SinkTarget, hold: Hold) {
-        let Some(reason) = hold.metric_label() else { return };
-        self.events
-            .emit(&Event::Dispatch(DispatchEvent::Limited { sink: target.sink.kind(), reason }));
-    }
-
-    fn emit_breaker_state(&self, target: &SinkTarget, state: &'static str) {
-        self.events.emit(&Event::BreakerMoved { sink: target.sink.kind(), state });
     }
 
     /// Buffers the result of an attempt whose task was aborted. No other attempt follows, so the scheduler needs no update.

@@ -5,6 +5,8 @@
 //! attempt is *stalled*: it releases its slot and keeps running, so a hanging sink costs memory but delays no others.
 //!
 //! A *pipelined* sink (a broker) confirms many attempts with one round trip. They take no slots, and it has its own ring.
+//!
+//! A destination counts as one sink. Its [members](super::members) differ only in their circuit breakers and arrival gaps.
 
 mod holds;
 mod interactive;
@@ -17,10 +19,9 @@ use tokio::time::Instant;
 use self::interactive::InteractiveItem;
 use self::sink_state::SinkState;
 use super::arrival_gaps::HookArrival;
-use super::breaker::{
-    AttemptCandidate, BreakerGate, BreakerPolicy, CircuitBreaker, ObservedAttempt, ProbeChoice,
-};
+use super::breaker::{BreakerGate, BreakerPolicy, CircuitBreaker, ObservedAttempt, ProbeChoice};
 use super::governor::{BegunAttempt, GovernorState, SinkChanges};
+use super::members::Breakers;
 use super::sink_queue::Schedulable;
 use crate::dispatch::hold::{Hold, Wait};
 use crate::dispatch::shares::{SharePercents, SinkPace, remaining_share};
@@ -144,40 +145,41 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
     }
 
     /// The decision of this sink's circuit breaker for a row.
-    pub(crate) fn gate(&self, key: &K, gives_way: bool, now: Instant) -> BreakerGate {
-        self.sinks.get(key).map_or(BreakerGate::Run, |sink| sink.gate(gives_way, now))
+    pub(crate) fn gate(
+        &self,
+        key: &K,
+        member: Option<usize>,
+        gives_way: bool,
+        now: Instant,
+    ) -> BreakerGate {
+        self.sinks.get(key).map_or(BreakerGate::Run, |sink| sink.gate(member, gives_way, now))
     }
 
-    /// See [`CircuitBreaker::hold`].
-    pub(crate) fn hold(&mut self, key: &K, candidate: AttemptCandidate) -> bool {
-        self.sinks.get_mut(key).is_some_and(|sink| sink.governor.breaker.hold(candidate))
+    /// The circuit breaker that decides for the rows of a sink, if that has had any.
+    pub(crate) fn breaker(
+        &mut self,
+        key: &K,
+        member: Option<usize>,
+    ) -> Option<&mut CircuitBreaker> {
+        Some(self.sinks.get_mut(key)?.governor.breakers.deciding_mut(member))
     }
 
-    /// See [`CircuitBreaker::skip_turn`].
-    pub(crate) fn skip_turn(&mut self, key: &K) {
-        if let Some(sink) = self.sinks.get_mut(key) {
-            sink.governor.breaker.skip_turn();
-        }
-    }
-
-    /// See [`CircuitBreaker::follow_retry`].
-    pub(crate) fn follow_retry(&mut self, key: &K, at: Instant) {
-        if let Some(sink) = self.sinks.get_mut(key) {
-            sink.governor.breaker.follow_retry(at);
-        }
+    /// See [`CircuitBreaker::is_down`].
+    pub(crate) fn is_down(&self, key: &K) -> bool {
+        self.sinks.get(key).is_some_and(|sink| sink.governor.breakers.shared.is_down())
     }
 
     /// The state of a sink's circuit breaker, and its overload limit.
-    pub(crate) fn state(&self, key: &K, now: Instant) -> GovernorState {
+    pub(crate) fn state(&self, key: &K, member: Option<usize>, now: Instant) -> GovernorState {
         match self.sinks.get(key) {
-            Some(sink) => sink.governor.state(now),
+            Some(sink) => sink.governor.state(member, now),
             None => GovernorState { breaker: "closed", is_open: false, reduced_concurrency: None },
         }
     }
 
     /// Closes a sink's circuit breaker and ends its pause after a throttle.
-    pub(crate) fn reset(&mut self, key: &K, now: Instant) -> SinkChanges {
-        let changes = self.sinks.get_mut(key).map(|sink| sink.governor.reset(now));
+    pub(crate) fn reset(&mut self, key: &K, member: Option<usize>, now: Instant) -> SinkChanges {
+        let changes = self.sinks.get_mut(key).map(|sink| sink.governor.reset(member, now));
         self.enter_ring(key, now);
         changes.unwrap_or_default()
     }
@@ -191,11 +193,13 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
         let NewItem { item, tenant, weight } = new;
         let sink =
             self.sinks.entry(key.clone()).or_insert_with(|| SinkState::new(item.policy(), now));
+        sink.follow(&item, now);
+
         let candidate = item.candidate();
-        match sink.gate(candidate.gives_way, now) {
+        match sink.gate(candidate.member, candidate.gives_way, now) {
             BreakerGate::Hold(_) => return Some(item),
             BreakerGate::Probe(ProbeChoice::InTurn { .. }) => {
-                sink.governor.breaker.take_turn(candidate.seq)
+                sink.governor.breakers.deciding_mut(candidate.member).take_turn(candidate.seq);
             }
             BreakerGate::Probe(ProbeChoice::Oldest) | BreakerGate::Run => {}
         }
@@ -207,11 +211,17 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
     }
 
     /// Records that a provider waits for the reply to a queued item. See [`SinkState::allowed_by_load`].
-    pub(crate) fn add_awaited(&mut self, key: &K, until: Instant, now: Instant) {
+    pub(crate) fn add_awaited(
+        &mut self,
+        key: &K,
+        member: Option<usize>,
+        until: Instant,
+        now: Instant,
+    ) {
         if let Some(sink) = self.sinks.get_mut(key) {
             // Items can leave the queue without starting.
             sink.awaited_starts = sink.queue.len().min(sink.awaited_starts + 1);
-            if let Some(gaps) = &mut sink.gaps {
+            if let Some(gaps) = sink.gaps.get_mut(&member) {
                 gaps.add_awaited(until);
             }
         }
@@ -219,8 +229,8 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
     }
 
     /// Records whether a provider would miss a sink's latest reply to an event.
-    pub(crate) fn record_reply(&mut self, key: &K, has_content: bool) {
-        if let Some(gaps) = self.sinks.get_mut(key).and_then(|sink| sink.gaps.as_mut()) {
+    pub(crate) fn record_reply(&mut self, key: &K, member: Option<usize>, has_content: bool) {
+        if let Some(gaps) = self.sinks.get_mut(key).and_then(|sink| sink.gaps.get_mut(&member)) {
             gaps.record_reply(has_content);
         }
     }
@@ -264,7 +274,7 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
             let Some(sink) = self.sinks.get_mut(&key) else { continue };
             sink.in_ring = false;
             let is_runnable = sink.is_runnable(self.limits, now);
-            let started = if is_runnable { sink.start(|_| true, now) } else { None };
+            let started = if is_runnable { sink.start(self.limits, |_| true, now) } else { None };
             self.enter_ring(&key, now);
             if started.is_some() {
                 self.waiting -= 1;
@@ -290,7 +300,7 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
             let slots = self.by_tenant.get(&tenant).copied().unwrap_or(0);
             self.limits.may_take(self.running, slots, uses_reserve)
         };
-        let started = sink.start(may_take, now)?;
+        let started = sink.start(self.limits, may_take, now)?;
 
         self.waiting -= 1;
         self.running += 1;
@@ -407,11 +417,23 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
     /// Removes and returns the queued items of a sink, and closes its circuit breaker. The state of its limits remains.
     pub(crate) fn suspend(&mut self, key: &K) -> Vec<T> {
         let Some(sink) = self.sinks.get_mut(key) else { return Vec::new() };
-        sink.governor.breaker = CircuitBreaker::default();
+        sink.governor.breakers = Breakers::default();
         sink.governor.pacer.expect_backlog();
         let mut taken = sink.queue.extract(|_| true);
         self.waiting -= taken.len();
         taken.extend(self.extract_interactive(|of_item, _| of_item == key));
+        taken
+    }
+
+    /// Like [`Self::suspend`], for some members of a destination.
+    pub(crate) fn suspend_members(&mut self, key: &K, members: &BTreeSet<usize>) -> Vec<T> {
+        let Some(sink) = self.sinks.get_mut(key) else { return Vec::new() };
+        let mut taken = sink.remove_members(members);
+        self.waiting -= taken.len();
+
+        let is_of_members =
+            |item: &T| item.candidate().member.is_some_and(|it| members.contains(&it));
+        taken.extend(self.extract_interactive(|_, item| is_of_members(item)));
         taken
     }
 
@@ -473,8 +495,8 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
 
     /// Sinks whose breaker is open.
     pub(crate) fn breakers_open(&self) -> usize {
-        let open = self.sinks.iter().filter(|(_, sink)| sink.governor.breaker.is_open());
-        open.filter(|(key, _)| !self.retired.contains_key(key)).count()
+        let current = self.sinks.iter().filter(|(key, _)| !self.retired.contains_key(key));
+        current.map(|(_, sink)| sink.governor.breakers.count_open()).sum()
     }
 }
 

@@ -25,6 +25,11 @@ pub(crate) trait Schedulable {
         None
     }
 
+    /// Whether it is of a tenant that must leave a part of its destination's concurrency to the other tenants.
+    fn shares_concurrency(&self) -> bool {
+        false
+    }
+
     /// The settings of its sink.
     fn policy(&self) -> SinkPolicy;
 
@@ -127,6 +132,11 @@ impl<T: Schedulable> SinkQueue<T> {
         of_tenant.into_iter().flat_map(|of_tenant| &of_tenant.items).map(|ranked| &ranked.item)
     }
 
+    /// The first item of each tenant.
+    pub(super) fn first_items(&self) -> impl Iterator<Item = &T> {
+        self.by_tenant.values().filter_map(|of_tenant| Some(&of_tenant.items.front()?.item))
+    }
+
     pub(super) fn push(&mut self, item: T, tenant: TenantOrd, weight: u32) {
         let of_tenant = self.by_tenant.entry(tenant).or_insert_with(|| {
             self.turns.push_back(TenantTurn { tenant, left: weight });
@@ -136,27 +146,33 @@ impl<T: Schedulable> SinkQueue<T> {
         self.len += 1;
     }
 
-    /// Removes the next item of the first tenant in turn that may take a slot.
-    pub(super) fn pop(&mut self, may_take: impl Fn(TenantOrd) -> bool) -> Option<(TenantOrd, T)> {
-        let turn = self.turns.iter().position(|turn| may_take(turn.tenant))?;
+    /// Removes the next item of the first tenant in turn that may start it.
+    pub(super) fn pop(
+        &mut self,
+        may_start: impl Fn(TenantOrd, &T) -> bool,
+    ) -> Option<(TenantOrd, T)> {
+        let turn = self.turns.iter().position(|TenantTurn { tenant, .. }| {
+            let next = self.by_tenant.get(tenant).and_then(|of_tenant| of_tenant.items.front());
+            next.is_some_and(|next| may_start(*tenant, &next.item))
+        })?;
         self.remove(ItemPosition { turn, index: 0 })
     }
 
     /// Like [`Self::pop`], but skips retries.
     pub(super) fn pop_first_attempt(
         &mut self,
-        may_take: impl Fn(TenantOrd) -> bool,
+        may_start: impl Fn(TenantOrd, &T) -> bool,
         end: QueueEnd,
     ) -> Option<(TenantOrd, T)> {
-        let mut turns = self.turns.iter().enumerate().filter(|(_, turn)| may_take(turn.tenant));
-        let position = turns.find_map(|(turn, TenantTurn { tenant, .. })| {
-            let mut items = self.by_tenant.get(tenant)?.items.iter().map(|ranked| &ranked.item);
-            let index = match end {
-                QueueEnd::Oldest => items.position(T::is_first)?,
-                QueueEnd::Newest => items.rposition(T::is_first)?,
-            };
-            Some(ItemPosition { turn, index })
-        })?;
+        let position =
+            self.turns.iter().enumerate().find_map(|(turn, TenantTurn { tenant, .. })| {
+                let items = &self.by_tenant.get(tenant)?.items;
+                let index = match end {
+                    QueueEnd::Oldest => items.iter().position(|ranked| ranked.item.is_first())?,
+                    QueueEnd::Newest => items.iter().rposition(|ranked| ranked.item.is_first())?,
+                };
+                may_start(*tenant, &items[index].item).then_some(ItemPosition { turn, index })
+            })?;
         self.remove(position)
     }
 

@@ -128,7 +128,9 @@ impl<'a> PageFiling<'a> {
         let gives_way = gives_way(row, due.value.kind.is_lane_head());
         let queue = target.queue.unwrap_or(target.overflows.of_row(gives_way));
         let flow = SinkFlow { queue, tenant: due.key.tenant };
-        let candidate = AttemptCandidate { seq: due.key.seq, attempts: row.attempts, gives_way };
+        let member = target.member();
+        let candidate =
+            AttemptCandidate { seq: due.key.seq, attempts: row.attempts, gives_way, member };
         let Some(hold) = self.hold(target, flow, due, candidate) else { return false };
 
         self.context.attempts.report_hold(target, hold);
@@ -163,7 +165,7 @@ impl<'a> PageFiling<'a> {
             return None;
         }
 
-        if attempts.hold(target, candidate) {
+        if attempts.with_breaker(target, |breaker| breaker.hold(candidate)) == Some(true) {
             return Some(Hold::Breaker);
         }
 

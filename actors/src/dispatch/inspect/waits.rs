@@ -70,6 +70,10 @@ impl PendingDelivery {
             return Hold::SinkGone;
         };
 
+        if sink.lacks_destination() {
+            return Hold::MissingDestination;
+        }
+
         let may_wait_for_check_in =
             self.row.error.is_some() && sink.sink.inline_max_bytes().is_some();
         if self.row.attempts > 0 {

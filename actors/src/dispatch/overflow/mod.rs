@@ -37,8 +37,10 @@ pub(crate) struct Overflow {
     awake: BTreeSet<SinkFlow>,
     /// In the order of their turns.
     starved: Vec<SinkFlow>,
-    /// The queues that a circuit breaker held at their last turn.
-    held: BTreeSet<QueueId>,
+    /// The queues that a circuit breaker held at their last turn, by the [`SinkTarget::limits_key`] of their sinks.
+    held: BTreeMap<usize, BTreeSet<QueueId>>,
+    /// The position at which the next probe of a destination begins among the queues of its members.
+    probed_queues: usize,
     /// The times of their next probes. An entry may be stale.
     probe_timers: BTreeSet<(Instant, QueueId)>,
 }
@@ -62,7 +64,13 @@ impl Overflow {
             self.targets.remove(&queue);
         }
         changes.added.iter().for_each(|target| self.add_target(target));
-        self.held.retain(|queue| current.has_queue(queue));
+
+        // A new definition has new breakers, so its queues get a turn. So do those of a destination, which may have moved.
+        let removed =
+            changes.removed.iter().filter_map(|target| self.held.remove(&target.limits_key));
+        let held = removed.flatten().filter(|queue| current.has_queue(queue));
+        let now = Instant::now();
+        self.probe_timers.extend(held.map(|queue| (now, queue)));
     }
 
     fn add_target(&mut self, target: &Arc<SinkTarget>) {
@@ -127,12 +135,10 @@ impl Overflow {
         self.wake(rows.tenants().map(|tenant| SinkFlow { queue, tenant }))
     }
 
-    /// Like [`Self::wake`], for the flows of a sink that its circuit breaker has held.
+    /// Like [`Self::wake`], for the flows of a sink or its destination that a circuit breaker has held.
     pub(crate) fn wake_held(&mut self, target: &SinkTarget, queues: &StoredQueues, now_ms: u64) {
-        for queue in target.overflows.both() {
-            if self.held.remove(&queue) {
-                self.wake_queue(queue, queues, now_ms);
-            }
+        for queue in self.held.remove(&target.limits_key).unwrap_or_default() {
+            self.wake_queue(queue, queues, now_ms);
         }
     }
 
@@ -165,10 +171,10 @@ impl Overflow {
         queue: QueueId,
     ) -> BreakerGate {
         let gate = gate_of_queue(attempts, target, queue);
-        if gate == BreakerGate::Run {
-            self.held.remove(&queue);
-        } else {
-            self.held.insert(queue);
+        if gate != BreakerGate::Run {
+            self.held.entry(target.limits_key).or_default().insert(queue);
+        } else if let Some(held) = self.held.get_mut(&target.limits_key) {
+            held.remove(&queue);
         }
         if let BreakerGate::Hold(Some(probe_at)) = gate {
             self.probe_timers.insert((probe_at, queue));
@@ -192,7 +198,7 @@ impl Overflow {
     ) -> Option<u64> {
         let is_moving = |queue: QueueId| {
             self.target(queue).is_some_and(|target| {
-                !targets.is_paused(target)
+                !targets.is_held(target)
                     && gate_of_queue(attempts, target, queue) == BreakerGate::Run
             })
         };
@@ -202,7 +208,7 @@ impl Overflow {
 
     /// Counts the flows that a circuit breaker holds.
     pub(crate) fn held_flows(&self, queues: &StoredQueues) -> usize {
-        let held = self.held.iter().filter_map(|queue| queues.visible.get(queue));
+        let held = self.held.values().flatten().filter_map(|queue| queues.visible.get(queue));
         held.map(|rows| rows.tenants().len()).sum()
     }
 }

@@ -70,7 +70,7 @@ impl PullLease {
 
     /// A pull sink has one queue. Only its circuit breaker lets first attempts overtake the retries.
     pub(crate) const fn candidate_of(seq: Seq, attempts: u32) -> AttemptCandidate {
-        AttemptCandidate { seq, attempts, gives_way: attempts > 0 }
+        AttemptCandidate { seq, attempts, gives_way: attempts > 0, member: None }
     }
 
     pub(crate) fn number(&self) -> u32 {

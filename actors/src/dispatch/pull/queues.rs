@@ -56,7 +56,7 @@ impl PullQueue {
 
     /// Adopts a new definition of the same sink. The requests keep waiting, and the circuit breaker closes.
     fn redefined(mut self, target: Arc<SinkTarget>, policy: PullPolicy) -> Self {
-        self.governor.breaker = CircuitBreaker::default();
+        self.governor.breakers.shared = CircuitBreaker::default();
         Self { target, policy, next_expiry_ms: 0, ..self }
     }
 
@@ -150,7 +150,7 @@ impl StoredQueues {
 
     pub(crate) fn count_breakers(&mut self) {
         self.breakers_open =
-            self.by_id.values().filter(|queue| queue.governor.breaker.is_open()).count();
+            self.by_id.values().filter(|queue| queue.governor.breakers.shared.is_open()).count();
     }
 
     pub(crate) fn has_rows(&self, flow: SinkFlow) -> bool {
@@ -196,7 +196,7 @@ impl StoredQueues {
 
         // The stored leases do not show which of them are probes.
         for queue in self.by_id.values_mut() {
-            queue.governor.breaker = CircuitBreaker::default();
+            queue.governor.breakers.shared = CircuitBreaker::default();
         }
         self.breakers_open = 0;
 
@@ -218,7 +218,7 @@ impl StoredQueues {
 
         // The row waits in the queue in any case, but a new hook can cause an early probe.
         if let Some(queue) = self.by_id.get_mut(&id) {
-            queue.governor.breaker.hold(PullLease::candidate_of(key.seq, 0));
+            queue.governor.breakers.shared.hold(PullLease::candidate_of(key.seq, 0));
         }
         self.add(key);
         self.awake.insert(id);

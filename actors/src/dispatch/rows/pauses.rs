@@ -4,7 +4,8 @@
 //! other sink. A resume has to make those rows due again. Until it has, the pause stays stored as *resuming*, so that a
 //! restart finishes the work.
 //!
-//! A pause is stored under its sink's current id, and [moves](Pauses::follow) when a change of the source alters that id.
+//! A pause is stored under its sink's current id, and [moves](Pauses::follow) when a change of the source alters that id. The
+//! pause of a destination is stored once, and applies to every sink that refers to it.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,7 @@ impl Pauses {
         self.0.get(source_id).into_iter().flatten()
     }
 
-    /// The sources that have a paused sink.
+    /// The sources that have a paused sink, and [`PauseKey::DESTINATIONS`] if a destination is paused.
     pub(crate) fn sources(&self) -> impl Iterator<Item = &String> {
         let paused =
             self.0.iter().filter(|(_, sinks)| sinks.values().any(|pause| !pause.is_resuming));
@@ -57,15 +58,38 @@ impl Pauses {
 
     /// The time at which the sink was paused, in Unix milliseconds, if it is.
     pub(crate) fn paused_at(&self, sink: SinkRef<'_>) -> Option<u64> {
+        let of_destination =
+            sink.destination_name().and_then(|name| self.destination_paused_at(name));
+        self.own_pause_at(sink).into_iter().chain(of_destination).min()
+    }
+
+    /// Like [`Self::paused_at`], without the pause of the sink's destination.
+    pub(crate) fn own_pause_at(&self, sink: SinkRef<'_>) -> Option<u64> {
         let pauses = self.of_source(&sink.source.id);
         let active = pauses.filter(|(id, pause)| !pause.is_resuming && sink.matches(id));
         active.map(|(_, pause)| pause.at_ms).min()
     }
 
+    fn of_destination(&self, name: &str) -> Option<&Pause> {
+        self.0.get(PauseKey::DESTINATIONS)?.get(name)
+    }
+
+    pub(crate) fn destination_paused_at(&self, name: &str) -> Option<u64> {
+        self.of_destination(name).filter(|pause| !pause.is_resuming).map(|pause| pause.at_ms)
+    }
+
+    pub(crate) fn paused_destinations(&self) -> impl Iterator<Item = &String> {
+        let pauses = self.of_source(PauseKey::DESTINATIONS);
+        pauses.filter(|(_, pause)| !pause.is_resuming).map(|(name, _)| name)
+    }
+
     /// Whether a pause that has ended may have parked the rows of this source and sink.
     pub(crate) fn is_resuming(&self, source_id: &str, sink: Option<SinkRef<'_>>) -> bool {
-        self.of_source(source_id)
-            .any(|(id, pause)| pause.is_resuming && sink.is_none_or(|sink| sink.matches(id)))
+        let of_destination = sink.and_then(|sink| self.of_destination(sink.destination_name()?));
+        of_destination.is_some_and(|pause| pause.is_resuming)
+            || self
+                .of_source(source_id)
+                .any(|(id, pause)| pause.is_resuming && sink.is_none_or(|sink| sink.matches(id)))
     }
 
     pub(crate) fn has_resuming(&self) -> bool {
@@ -87,7 +111,8 @@ impl Pauses {
             sinks.partition(|sink| sink.matches(key.sink_id));
 
         for (id, pause) in self.0.get(key.source_id).cloned().unwrap_or_default() {
-            let ends = key.sink_id.is_empty() || selected.iter().any(|sink| sink.matches(&id));
+            let ends =
+                ["", &id].contains(&key.sink_id) || selected.iter().any(|sink| sink.matches(&id));
             if pause.is_resuming || !ends {
                 continue;
             }

@@ -2,6 +2,7 @@
 
 use crate::model::bulk::Selection;
 use crate::model::ops::UNROUTED_SINK;
+use crate::model::pause::PauseKey;
 use crate::model::replay::ReplayJob;
 use crate::model::sink_binding::RowSink;
 use crate::ports::Sink;
@@ -56,6 +57,17 @@ impl<'a> SinkRef<'a> {
         !switches.is_off && !switches.sinks_off.contains(&self.index)
     }
 
+    /// The name of the destination that the sink refers to, if it does.
+    pub(crate) fn destination_name(&self) -> Option<&'a str> {
+        Some(&self.source.answers.destinations.get(&self.index)?.name)
+    }
+
+    /// Whether the sink refers to a destination that the configuration lacks.
+    pub(crate) fn lacks_destination(&self) -> bool {
+        let used = self.source.answers.destinations.get(&self.index);
+        used.is_some_and(|used| used.problem.is_some())
+    }
+
     pub(crate) fn id(&self) -> String {
         self.sink.name().map_or_else(|| self.positional_id(), str::to_owned)
     }
@@ -94,6 +106,21 @@ pub struct SinkSelection {
     pub source_id: String,
     /// Empty for every sink of the source.
     pub sink_id: String,
+}
+
+impl SinkSelection {
+    /// Selects the sinks of all sources that refer to a destination, now or later.
+    pub fn of_destination(name: &str) -> Self {
+        Self { source_id: PauseKey::DESTINATIONS.to_owned(), sink_id: name.to_owned() }
+    }
+
+    pub(crate) fn has(&self, sink: SinkRef<'_>) -> bool {
+        if self.source_id == PauseKey::DESTINATIONS {
+            sink.destination_name().is_some_and(|name| ["", name].contains(&&*self.sink_id))
+        } else {
+            self.source_id == sink.source.id && sink.matches(&self.sink_id)
+        }
+    }
 }
 
 /// How the sink of a row relates to the sinks of a selection.

@@ -13,10 +13,13 @@ use crate::ports::Sink;
 use crate::sources::{Found, Source, SourceSet};
 use crate::tallies::Tallies;
 
-/// One sink of one source. Each target has its own queue, concurrency limit and circuit breaker.
+/// One sink of one source. Each target has its own overflow queues and circuit breaker. It also has its own limits, unless it
+/// shares those of a destination.
 pub(crate) struct SinkTarget {
     /// Identifies this definition of the sink. Keys rise, and are never reused.
     pub(crate) key: usize,
+    /// Identifies its limits in the scheduler: `key`, or that of its destination, which lasts across definitions.
+    pub(crate) limits_key: usize,
     /// The sink's id for operators.
     pub(crate) id: String,
     /// The sink's position in its source.
@@ -34,6 +37,18 @@ pub(crate) struct SinkTarget {
 impl SinkTarget {
     pub(crate) fn is_enabled(&self) -> bool {
         !self.is_off && !self.source.switches.is_off
+    }
+
+    /// Returns `key` if the target shares a destination. That identifies its own state among the destination's.
+    pub(crate) fn member(&self) -> Option<usize> {
+        (self.limits_key != self.key).then_some(self.key)
+    }
+
+    /// Whether it delivers to the same place as an earlier definition.
+    pub(crate) fn has_address_of(&self, other: &Self) -> bool {
+        self.sink.destination() == other.sink.destination()
+            && self.source.selector().address(self.index)
+                == other.source.selector().address(other.index)
     }
 
     /// Whether it is the sink of its source's `reply`.
@@ -95,6 +110,8 @@ pub(crate) struct SinkTargets {
     queues: BTreeSet<QueueId>,
     /// [`crate::dispatch::DispatchArgs::url_tenants`].
     pub(crate) url_tenants: bool,
+    /// The [`SinkTarget::limits_key`] of each destination that a sink has referred to, by its name and its type.
+    destination_keys: BTreeMap<(String, &'static str), usize>,
     next_key: usize,
     /// The first key that [`SinkTargets::take_new_stored`] has not examined.
     first_new_key: usize,
@@ -114,7 +131,7 @@ pub(crate) struct TargetChanges {
 pub(crate) enum UnboundReason {
     /// The sink or its source is missing or disabled. The text becomes the dead-letter reason.
     Gone(String),
-    /// The sink may exist, but its source cannot be read now.
+    /// The sink may exist, but its source cannot be read now, or its destination is missing.
     Waits(&'static str),
     /// An operator has paused the sink. The rows of a pull sink wait in its queue instead.
     Paused,
@@ -212,10 +229,9 @@ impl SinkTargets {
         index: usize,
         sink: &Arc<dyn Sink>,
     ) -> Arc<SinkTarget> {
-        let key = self.next_key;
-        self.next_key += 1;
-
         let sink_ref = SinkRef { source, index, sink: sink.as_ref() };
+        let key = self.new_key();
+        let limits_key = self.key_of_destination(sink_ref).unwrap_or(key);
         let id = sink_ref.id();
         let is_pulled = sink.pulled().is_some() && sink.name().is_some();
 
@@ -228,6 +244,7 @@ impl SinkTargets {
 
         Arc::new(SinkTarget {
             key,
+            limits_key,
             id,
             index,
             source: Arc::clone(source),
@@ -237,6 +254,19 @@ impl SinkTargets {
             overflows,
             is_off: source.switches.sinks_off.contains(&index),
         })
+    }
+
+    const fn new_key(&mut self) -> usize {
+        self.next_key += 1;
+        self.next_key - 1
+    }
+
+    fn key_of_destination(&mut self, sink: SinkRef<'_>) -> Option<usize> {
+        let destination = (sink.destination_name()?.to_owned(), sink.sink.kind());
+        let key =
+            self.destination_keys.get(&destination).copied().unwrap_or_else(|| self.new_key());
+        self.destination_keys.insert(destination, key);
+        Some(key)
     }
 
     /// Two names can have one hash. The later queue then gets another id, so that no two sinks share their rows.
@@ -340,7 +370,12 @@ impl SinkTargets {
     /// Whether a source has a sink that replies, and that is enabled and not paused.
     pub(crate) fn can_reply(&self, source_id: &str) -> bool {
         let replying = self.of_source(source_id).iter().find(|target| target.replies());
-        replying.is_some_and(|target| target.is_enabled() && !self.is_paused(target))
+        replying.is_some_and(|target| target.is_enabled() && !self.is_held(target))
+    }
+
+    /// Whether the sink's rows wait for an operator: it is paused, or lacks its destination.
+    pub(crate) fn is_held(&self, target: &SinkTarget) -> bool {
+        self.is_paused(target) || target.sink_ref().lacks_destination()
     }
 
     /// Finds a row's sink, wherever it is in its source now.
@@ -372,6 +407,8 @@ impl SinkTargets {
             Err(UnboundReason::Gone(reason))
         } else if target.queue.is_none() && self.is_paused(target) {
             Err(UnboundReason::Paused)
+        } else if target.sink_ref().lacks_destination() {
+            Err(UnboundReason::Waits("the destination is missing"))
         } else {
             Ok(target)
         }

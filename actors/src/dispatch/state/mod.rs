@@ -410,8 +410,8 @@ impl DispatchState {
             Some(Next::RetryIn(wait_ms)) => wait_ms,
             Some(Next::GiveUp) | None => 0,
         };
-        self.attempts
-            .follow_retry(&done.job.target, Instant::now() + Duration::from_millis(wait_ms));
+        let retry_at = Instant::now() + Duration::from_millis(wait_ms);
+        self.attempts.with_breaker(&done.job.target, |breaker| breaker.follow_retry(retry_at));
     }
 
     fn adjust_backpressure(&mut self, results: &[FinishedAttempt]) {

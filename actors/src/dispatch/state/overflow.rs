@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::DispatchState;
-use crate::dispatch::attempt::breaker::{BreakerGate, ProbeChoice};
+use crate::dispatch::attempt::breaker::{BreakerGate, CircuitBreaker, ProbeChoice};
 use crate::dispatch::claim::{ClaimContext, ClaimReport};
 use crate::dispatch::overflow::probes::ProbedFlows;
 use crate::dispatch::pull::visible::TakenRows;
@@ -39,7 +39,7 @@ impl DispatchState {
         for flow in self.overflow.take_turns(&self.pull, Instant::now(), self.clock.now_ms()) {
             let Some(target) = self.overflow.target(flow.queue) else { continue };
             let may_claim = self.pull.has_rows(flow)
-                && !self.targets.is_paused(target)
+                && !self.targets.is_held(target)
                 && !self.closed.borrow().contains(&flow.tenant);
             if !may_claim {
                 continue;
@@ -102,7 +102,8 @@ impl DispatchState {
         }
 
         let closed = self.closed.borrow().clone();
-        let flows = ProbedFlows::next_of(target, &self.attempts, &mut self.pull, &closed);
+        let probed = self.overflow.probed_queues(target, &self.targets, &self.attempts);
+        let flows = ProbedFlows::next_of(probed, &mut self.pull, &closed);
         let Some(due) = flows.choose(choice, &self.pull, self.writer.store()).await? else {
             self.forget_empty(flows).await?;
             return Ok(false);
@@ -110,7 +111,7 @@ impl DispatchState {
 
         // Only the hook that has just failed is waiting. The next turn of its flow sets the timer of the next probe.
         if matches!(choice, ProbeChoice::InTurn { except, .. } if except == Some(due.key.seq)) {
-            self.attempts.skip_turn(target);
+            self.attempts.with_breaker(target, CircuitBreaker::skip_turn);
             self.overflow.wake(flows.0);
             return Ok(true);
         }

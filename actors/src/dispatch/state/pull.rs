@@ -328,7 +328,7 @@ impl DispatchState {
         match governor.allowed_starts(leases, now) {
             AllowedStarts::NoneUntil(_) => Ok(TakenRows::default()),
             AllowedStarts::FirstAttempt => self.take_probe(id, 0).await,
-            AllowedStarts::Any(_) if governor.breaker.is_open() => {
+            AllowedStarts::Any(_) if governor.breakers.shared.is_open() => {
                 self.take_probe(id, u32::MAX).await
             }
             AllowedStarts::Any(allowed) => {

@@ -33,7 +33,7 @@ impl DispatchState {
 
         // Read nothing while no row may start.
         let may_run = |gives_way| {
-            !matches!(queue.governor.breaker.gate(gives_way, now), BreakerGate::Hold(_))
+            !matches!(queue.governor.breakers.shared.gate(gives_way, now), BreakerGate::Hold(_))
         };
         if !may_run(false) && !may_run(true) {
             return Ok(TakenRows::default());
@@ -114,7 +114,7 @@ impl DispatchState {
     pub(super) fn close_pull_breaker(&mut self, target: &SinkTarget) -> bool {
         let queue = target.queue.and_then(|id| self.pull.by_id.get_mut(&id));
         let Some(queue) = queue else { return false };
-        let changes = queue.governor.reset(Instant::now());
+        let changes = queue.governor.reset(None, Instant::now());
         self.attempts.report(target, changes);
         self.pull.count_breakers();
         changes.breaker.transition.is_some()

@@ -119,7 +119,7 @@ impl DispatchState {
         // A purged lease never ends, and it may have been a probe.
         if chunk.counts.deleted(Purgeable::Inflight) > 0 && self.pull.breakers_open > 0 {
             for queue in self.pull.by_id.values_mut() {
-                queue.governor.breaker.abandon_probes();
+                queue.governor.breakers.shared.abandon_probes();
             }
         }
 

@@ -100,7 +100,7 @@ impl DispatchState {
     /// The governor of a pull sink is in its queue, and that of any other sink is in the scheduler.
     pub(super) fn governor_of(&self, target: &SinkTarget) -> GovernorState {
         match target.queue.and_then(|id| self.pull.by_id.get(&id)) {
-            Some(queue) => queue.governor.state(Instant::now()),
+            Some(queue) => queue.governor.state(None, Instant::now()),
             None => self.attempts.state(target),
         }
     }

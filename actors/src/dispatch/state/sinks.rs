@@ -48,12 +48,16 @@ impl DispatchState {
             return Ok(());
         }
 
-        let selection = Selection::of_sink(key.source_id, key.sink_id);
-        let entry =
-            self.sinks_entry(if is_paused { "sinks.pause" } else { "sinks.resume" }, &selection);
+        let action = if is_paused { "sinks.pause" } else { "sinks.resume" };
+        let entry = if key.source_id == PauseKey::DESTINATIONS {
+            Entry::new(action, "destinations").detail(json!({"destination_name": key.sink_id}))
+        } else {
+            self.sinks_entry(action, &Selection::of_sink(key.source_id, key.sink_id))
+        };
         self.writer.commit_or_apply(self.audit.as_ref(), batch, vec![entry]).await?;
         if !is_paused {
-            self.close_breakers(&selection);
+            let resumed = self.targets.all().filter(|target| sinks.has(target.sink_ref()));
+            self.reset_breakers(&resumed.cloned().collect::<Vec<_>>());
         }
         self.adopt_pauses(pauses);
         Ok(())
@@ -111,7 +115,11 @@ impl DispatchState {
     }
 
     pub(super) fn close_breakers(&mut self, selection: &Selection) {
-        for target in &self.selected_targets(selection) {
+        self.reset_breakers(&self.selected_targets(selection));
+    }
+
+    fn reset_breakers(&mut self, targets: &[Arc<SinkTarget>]) {
+        for target in targets {
             if !self.attempts.reset(target) {
                 self.close_pull_breaker(target);
             }

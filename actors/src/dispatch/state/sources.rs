@@ -57,7 +57,7 @@ impl DispatchState {
     /// Binds the queued rows of paused sinks again, which parks them.
     pub(super) fn rebind_paused(&mut self) {
         let paused = self.targets.all().filter(|target| self.targets.is_paused(target));
-        let waiting = paused.flat_map(|target| self.attempts.suspend(target)).collect();
+        let waiting = self.attempts.suspend(paused);
         self.rebind(waiting);
     }
 

@@ -45,7 +45,7 @@ impl DispatchState {
         let gives_way = gives_way(&pending.row, pending.row.lane.is_some());
         let pull_queue = target.queue.and_then(|id| self.pull.by_id.get(&id));
         let gate = match pull_queue {
-            Some(queue) => queue.governor.breaker.gate(gives_way, Instant::now()),
+            Some(queue) => queue.governor.breakers.shared.gate(gives_way, Instant::now()),
             None => self.attempts.gate(target, gives_way),
         };
         match gate {

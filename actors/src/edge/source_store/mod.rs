@@ -482,9 +482,10 @@ fn change_batch(name: &SourceName, value: Option<&[u8]>, revision: u64) -> Batch
 fn build_stored(
     builder: &dyn BuildSource,
     name: SourceName,
-    spec: SourceSpec,
+    mut spec: SourceSpec,
     revision: u64,
 ) -> Result<Arc<StoredSource>, String> {
+    builder.resolve(&mut spec);
     let source = Arc::new(builder.build(&name.source_id(), &spec)?);
     Ok(Arc::new(StoredSource { name, revision, spec, source }))
 }

@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::source::SourceSpec;
 use crate::model::digest::sha256;
@@ -53,6 +53,9 @@ impl ComparedSettings {
     pub(super) fn of(spec: &SourceSpec) -> Self {
         // Cannot fail: a spec has only strings as the keys of its maps.
         let mut source = serde_json::to_value(spec).unwrap_or_default();
+        for (index, _) in spec.references() {
+            source["sinks"][index] = json!(spec.sinks[index].definition());
+        }
         source.sort_all_objects();
         let mut settings = Self::default();
 

@@ -25,6 +25,7 @@ const SHOWN: &[&str] = &[
     "dedupe",
     "dedupe_per_endpoint",
     "delay_ms",
+    "destination",
     "enabled",
     "encoding",
     "event_type",
@@ -121,6 +122,11 @@ type Visit<'a> = &'a mut dyn FnMut(&mut Value, &str);
 /// Replaces the secrets in a source's JSON. Of a URL, only the parts that may be secret are replaced.
 pub fn redact(source: &mut Value) {
     visit_source(source, &mut |value, shown| *value = Value::from(shown));
+}
+
+/// Like [`redact`], for the JSON of one sink.
+pub fn redact_sink(sink: &mut Value) {
+    visit_sink(sink, &mut |value, shown| *value = Value::from(shown));
 }
 
 /// Calls `visit` with each value that [`redact`] hides completely or in part.

@@ -56,6 +56,19 @@ impl SinkPolicy {
         retries.slow_repeats = node.slow_repeats && !self.is_pipelined && !has_own_waits;
         retries
     }
+
+    /// Returns the limits of a destination once a sink with the policy `member` uses it, if they differ from these. The
+    /// strictest slow start applies to all, because they load one worker.
+    pub fn shared_with(self, member: Self) -> Option<Self> {
+        let shared = Self {
+            concurrency: member.concurrency,
+            rate_limit: member.rate_limit,
+            timeout_ms: member.timeout_ms,
+            slow_start_ms: self.slow_start_ms.into_iter().chain(member.slow_start_ms).min(),
+            ..self
+        };
+        (shared != self).then_some(shared)
+    }
 }
 
 /// A sink's `rate_limit`. Retries and probes count as attempts.

@@ -5,6 +5,7 @@ mod any_type;
 mod auth;
 pub mod broker;
 mod pull;
+mod reference;
 mod secret;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ pub use self::accepted::AcceptedResponse;
 pub use self::auth::{AwsAuth, GoogleAuth, Oauth2Auth, Oauth2ClientAuth, SinkAuth};
 pub use self::broker::BrokerSinkSpec;
 pub use self::pull::PullSpec;
+pub use self::reference::{Destination, Destinations, KEYS_OF_SOURCE, SinkReference};
 pub use self::secret::SinkSecret;
 pub use self::tls::SinkTls;
 use super::retry::Retries;
@@ -59,6 +61,9 @@ pub enum SinkSpec {
     /// Any of [`broker::TYPES`].
     #[serde(untagged)]
     Broker(Box<BrokerSinkSpec>),
+    /// It has the type of its destination.
+    #[serde(untagged)]
+    Reference(Box<SinkReference>),
 }
 
 /// The type of a sink, with the settings that only that type has. [`SinkSpec::kind`] returns it.

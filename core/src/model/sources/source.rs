@@ -1,5 +1,6 @@
 //! The configuration of a source: who may send to it, how senders are verified, and where its hooks are delivered.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -8,7 +9,7 @@ use serde_json::Value;
 use super::catch_up::CatchUpSpec;
 use super::compared_settings::ComparedSettings;
 use super::reply::{ReplyRule, ReplySpec};
-use super::sink_spec::{self, SinkSpec};
+use super::sink_spec::{self, Destinations, SinkKind, SinkReference, SinkSpec};
 use crate::model::conventions::{Conventions, HookMethod, preset_response};
 use crate::model::dedupe::{DEFAULT_TTL_SECONDS, DedupeBy, DedupeSpec};
 use crate::model::filter::{Selector, Unmatched};
@@ -158,6 +159,16 @@ pub struct Answers {
     pub has_subpaths: bool,
     /// The settings that the nodes of a fleet compare.
     pub compared: ComparedSettings,
+    /// By the index of each sink that refers to one.
+    pub destinations: BTreeMap<usize, UsedDestination>,
+}
+
+/// The destination of a sink.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UsedDestination {
+    pub name: String,
+    /// Set if the configuration has no destination that suits the sink. Its deliveries then wait.
+    pub problem: Option<String>,
 }
 
 impl SourceSpec {
@@ -251,13 +262,32 @@ impl SourceSpec {
             keeps_host: self
                 .sinks
                 .iter()
-                .any(|sink| matches!(sink, SinkSpec::Http(http) if http.keep_host)),
+                .any(|sink| matches!(sink.kind(), SinkKind::Http(http) if http.keep_host)),
             has_subpaths: self.subpaths == Some(true),
             compared: ComparedSettings::of(self),
+            destinations: self.used_destinations(),
             resigner: None,
             rotation: Rotation::of(&self.verify).unwrap_or_default(),
         };
         Ok(Protocol { verifier, answers })
+    }
+
+    /// Returns the sinks that refer to a destination, with their positions among all sinks.
+    pub fn references(&self) -> impl Iterator<Item = (usize, &SinkReference)> {
+        self.sinks.iter().enumerate().filter_map(|(index, sink)| Some((index, sink.reference()?)))
+    }
+
+    /// Completes the sinks that refer to one of `destinations`.
+    pub fn resolve(&mut self, destinations: &Destinations) {
+        self.sinks.iter_mut().for_each(|sink| sink.resolve(destinations));
+    }
+
+    fn used_destinations(&self) -> BTreeMap<usize, UsedDestination> {
+        let used = |reference: &SinkReference| UsedDestination {
+            name: reference.destination_name().to_owned(),
+            problem: reference.problem().map(ToString::to_string),
+        };
+        self.references().map(|(index, reference)| (index, used(reference))).collect()
     }
 
     pub(super) fn has_response_body(&self) -> bool {

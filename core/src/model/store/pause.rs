@@ -13,6 +13,9 @@ pub struct PauseKey<'a> {
 impl<'a> PauseKey<'a> {
     pub const PREFIX: &'static [u8] = b"p:";
 
+    /// Takes the place of the source id in the pause of a destination, whose name is the sink id. No source can have it.
+    pub const DESTINATIONS: &'static str = "*";
+
     pub fn encode(&self) -> Vec<u8> {
         [Self::PREFIX, self.source_id.as_bytes(), &[0], self.sink_id.as_bytes()].concat()
     }

@@ -7,15 +7,17 @@ use figment::value::{Dict, Value};
 use serde_json::Map;
 
 use super::added::{AddedDefaults, FillTarget};
+use super::references;
 use super::tables::ProviderTable;
 use super::worker::{
-    can_act_as_provider, can_keep_host, fit_reply, http_sinks_mut, is_verified_by_authorization,
-    is_word, worker_of,
+    can_act_as_provider, can_keep_host, fit_reply, http_sinks_mut, is_http,
+    is_verified_by_authorization, is_word, worker_of,
 };
 use crate::config::key::{child, element};
 use crate::config::load::shape::text::flag_of;
 use crate::config::load::shape::{canonical, is_null};
-use crate::config::schema::{PROVIDER_SWITCHES, SOURCE, join};
+use crate::config::schema::{DESTINATION, PROVIDER_SWITCHES, SOURCE, join};
+use crate::config::sections::destinations;
 use crate::config::{Config, ConfigError, WalConfig};
 
 const SINK: &str = "sources.*.sinks[]";
@@ -24,12 +26,14 @@ const SINK: &str = "sources.*.sinks[]";
 const DIRECT_TIMEOUT_MS: u64 = 5_000;
 
 /// The settings of a node that decide which defaults its sources get.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct SourceDefaults {
     is_direct: bool,
     body_limits: BodyLimits,
     /// The timeout of an HTTP sink that has none, unless that is the usual default.
     sink_timeout_ms: Option<u64>,
+    /// The section `destinations`. It decides which reference can be the provider's handler.
+    destinations: Dict,
 }
 
 impl SourceDefaults {
@@ -40,7 +44,9 @@ impl SourceDefaults {
             Some(_) => Some(DIRECT_TIMEOUT_MS),
             None => config.caps_http_timeouts().then_some(config.dispatch.attempt_timeout_ms),
         };
+        let destinations = Value::serialize(&config.destinations).ok().and_then(Value::into_dict);
         Self {
+            destinations: destinations.unwrap_or_default(),
             is_direct: config.direct().is_some(),
             body_limits: config.body_limits(),
             sink_timeout_ms: sink_timeout_ms.map(|timeout_ms| timeout_ms.min(MAX_TIMEOUT_MS)),
@@ -79,6 +85,22 @@ impl SourceDefaults {
     ) -> Result<(), ConfigError> {
         self.add_to_sinks(source);
         let Some(provider) = source.remove("provider") else { return Ok(()) };
+
+        // A reference gets the defaults of the sink that it stands for, as far as they are keys of a reference.
+        let written = references::inline(source, &self.destinations);
+        self.add_of_provider(source, &provider, id, key, added)?;
+        references::restore(source, written);
+        Ok(())
+    }
+
+    fn add_of_provider(
+        &self,
+        source: &mut Dict,
+        provider: &Value,
+        id: &str,
+        key: &str,
+        added: &mut AddedDefaults,
+    ) -> Result<(), ConfigError> {
         let origin = child(key, "provider");
         let table = ProviderTable::find(provider.as_str().unwrap_or_default());
         let mut table = table.map_err(|text| ConfigError::at(&origin, text))?;
@@ -111,11 +133,40 @@ impl SourceDefaults {
     /// Adds the defaults that need no provider to the HTTP sinks of a source, or of the section `lifecycle`.
     pub(super) fn add_to_sinks(&self, owner: &mut Dict) {
         for (_, sink) in http_sinks_mut(owner) {
-            sink.entry("type").or_insert_with(|| Value::from("http"));
-            if let Some(timeout_ms) = self.sink_timeout_ms {
-                sink.entry("timeout_ms").or_insert_with(|| Value::from(timeout_ms));
+            if !sink.contains_key("destination") {
+                self.add_to_http_sink(sink);
             }
         }
+    }
+
+    fn add_to_http_sink(&self, sink: &mut Dict) {
+        sink.entry("type").or_insert_with(|| Value::from("http"));
+        if let Some(timeout_ms) = self.sink_timeout_ms {
+            sink.entry("timeout_ms").or_insert_with(|| Value::from(timeout_ms));
+        }
+    }
+
+    /// Adds the defaults to the section `destinations`, and uses it for the sources. A destination may serve any provider, so it
+    /// gets the defaults that all providers have.
+    pub(super) fn adopt_destinations(&mut self, section: &mut Dict, added: &mut AddedDefaults) {
+        for (name, sink) in section.iter_mut() {
+            let Value::Dict(_, sink) = sink else { continue };
+            if !is_http(sink) {
+                continue;
+            }
+            self.add_to_http_sink(sink);
+
+            let mut table = ProviderTable::of_every_http_sink();
+            if self.is_direct {
+                table.remove("permanent_statuses");
+            }
+            if can_keep_host(sink) {
+                table.insert("keep_host", true);
+            }
+            let key = child(destinations::KEY, name);
+            added.fill(sink, &table, FillTarget { key: &key, pattern: DESTINATION, origin: &key });
+        }
+        self.destinations.clone_from(section);
     }
 
     /// Removes the defaults that would have no effect or be an error, because of another key of the source or the node.

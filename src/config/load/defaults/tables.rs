@@ -63,6 +63,11 @@ impl ProviderTable {
         Some(table)
     }
 
+    /// Returns the defaults of an HTTP sink that all providers have.
+    pub(super) fn of_every_http_sink() -> Dict {
+        TABLES.every_provider.http_sink.clone()
+    }
+
     /// Like [`Self::named`].
     ///
     /// # Errors

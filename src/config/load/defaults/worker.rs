@@ -115,20 +115,22 @@ fn http_sinks(source: &Dict) -> impl Iterator<Item = (usize, &Dict)> {
     sinks.filter(|(_, sink)| is_http(sink))
 }
 
-pub(super) fn http_sinks_mut(source: &mut Dict) -> Vec<(usize, &mut Dict)> {
+pub(super) fn http_sinks_mut(source: &mut Dict) -> impl Iterator<Item = (usize, &mut Dict)> {
+    sinks_mut(source).into_iter().filter(|(_, sink)| is_http(sink))
+}
+
+pub(super) fn sinks_mut(source: &mut Dict) -> Vec<(usize, &mut Dict)> {
     let Some(Value::Array(_, sinks)) = source.get_mut("sinks") else { return Vec::new() };
     let mut found = Vec::new();
     for (index, sink) in sinks.iter_mut().enumerate() {
-        if let Value::Dict(_, sink) = sink
-            && is_http(sink)
-        {
+        if let Value::Dict(_, sink) = sink {
             found.push((index, sink));
         }
     }
     found
 }
 
-fn is_http(sink: &Dict) -> bool {
+pub(super) fn is_http(sink: &Dict) -> bool {
     sink.get("type").map_or_else(|| sink.contains_key("url"), |kind| is_word(kind, "http"))
 }
 

@@ -1,13 +1,13 @@
 //! A sink, whose `type` determines its keys and the forms of `tls`, `auth` and `ordering_key`.
 
-use ankusa_actors::model::sink_spec::broker;
+use ankusa_actors::model::sink_spec::{KEYS_OF_SOURCE, broker};
 use figment::value::{Dict, Value};
 
 use super::text::{flag_of, word_of};
 use super::{Shaper, is_null, may_be_part_of_secret};
 use crate::config::elixir;
 use crate::config::key::child;
-use crate::config::schema::join;
+use crate::config::schema::{self, DESTINATION, SOURCE, join};
 use crate::config::sections::sinks::{
     AUTH_TYPES, PUBSUB_AUTH, SinkKeys, TYPES, auth_keys_of, keys_of,
 };
@@ -27,7 +27,13 @@ impl Shaper<'_> {
         self.fold_ordering_key(&mut dict, key);
 
         // The schema has the keys of all types together, so it would accept those of another type.
-        let keys = kind.map_or_else(SinkKeys::without_type, keys_of);
+        let keys = if pattern == DESTINATION {
+            self.keys_of_destination(kind, &mut dict, key)
+        } else if pattern.starts_with(SOURCE) && dict.contains_key("destination") {
+            self.keys_of_reference(&mut dict, key)
+        } else {
+            kind.map_or_else(SinkKeys::without_type, keys_of)
+        };
         self.remove_unknown(&mut dict, key, pattern, &keys.known);
         let mut required_of_auth = Vec::new();
         if let Some(Value::Dict(_, auth)) = dict.get_mut("auth") {
@@ -49,6 +55,34 @@ impl Shaper<'_> {
             self.require_below(&shaped, key, "auth", &required_of_auth);
         }
         Some(Value::Dict(tag, shaped))
+    }
+
+    /// Reports and removes the keys that each source must set for itself, and returns the others.
+    fn keys_of_destination(&mut self, kind: Option<&str>, sink: &mut Dict, key: &str) -> SinkKeys {
+        for name in KEYS_OF_SOURCE.into_iter().filter(|name| sink.remove(name).is_some()) {
+            let text = "is not a key of a destination; write it beside `destination` in each source's sink";
+            self.error(&child(key, name), text);
+        }
+        if kind == Some("pull") {
+            let text = "cannot be pull, because each source has its own queue";
+            self.error(&child(key, "type"), text);
+        }
+
+        let mut keys = kind.map_or_else(SinkKeys::without_type, keys_of);
+        keys.known.retain(|name| !KEYS_OF_SOURCE.contains(name));
+        keys
+    }
+
+    /// Reports and removes the keys that only the destination can set, and returns the others.
+    fn keys_of_reference(&mut self, sink: &mut Dict, key: &str) -> SinkKeys {
+        let keys = SinkKeys::of_reference();
+        for name in schema::names_in(DESTINATION) {
+            if !keys.known.contains(&name) && sink.remove(name).is_some() {
+                let text = "cannot be combined with destination, which sets it for all its sources";
+                self.error(&child(key, name), text);
+            }
+        }
+        keys
     }
 
     /// Reports and removes the keys that are not `known`, unless that is empty because the type is unknown.

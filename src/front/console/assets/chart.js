@@ -15,6 +15,8 @@ const MINUTE_MS = 60_000;
 
 /** The chart with a chosen point, and a time within that point. It outlives a refresh. @type {{title: string, at: number} | null} */
 let choice = null;
+/** A finger cannot hover, so its first tap on a point only shows the figures. */
+let isFirstTap = false;
 
 /** @param {number[]} values */
 export const sum = (values) => values.reduce((a, b) => a + b, 0);
@@ -110,7 +112,14 @@ export function chart(spec) {
   const follow = (/** @type {PointerEvent} */ event) => choose(pointAt(spec, event), event);
   const handlers = {
     onpointermove: follow,
-    onpointerdown: follow,
+    onpointerdown: (/** @type {PointerEvent} */ event) => {
+      isFirstTap = event.pointerType === 'touch' && pointAt(spec, event) !== chosenPoint();
+      follow(event);
+    },
+    onclick: (/** @type {MouseEvent} */ event) => {
+      if (isFirstTap) event.preventDefault();
+      isFirstTap = false;
+    },
     // A finger leaves before its click.
     onpointerleave: (/** @type {PointerEvent} */ event) => (event.pointerType === 'mouse' ? choose(undefined, event) : undefined),
     onblur: (/** @type {FocusEvent} */ event) => choose(undefined, event),

@@ -22,7 +22,7 @@ struct Probed {
 }
 
 fn hook(seq: u64, attempts: u32) -> AttemptCandidate {
-    AttemptCandidate { seq: Seq(seq), attempts, gives_way: false }
+    AttemptCandidate { seq: Seq(seq), attempts, gives_way: false, member: None }
 }
 
 impl Bench {

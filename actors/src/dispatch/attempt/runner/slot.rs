@@ -109,7 +109,9 @@ async fn attempt(shared: &SharedRunner, started: StartedItem<DeliveryJob>, timer
     if let Some(hold) = permit.limited_by {
         shared.emit_limited(&job.target, hold);
     }
-    if permit.begun.probe == Some(Probe::Scheduled) && permit.begun.is_breaker_open {
+    let is_scheduled_probe =
+        permit.begun.probe.is_some_and(|probe| probe.cause == Probe::Scheduled);
+    if is_scheduled_probe && permit.begun.is_breaker_open {
         shared.emit_breaker_state(&job.target, "half_open");
     }
 
@@ -133,7 +135,7 @@ async fn attempt(shared: &SharedRunner, started: StartedItem<DeliveryJob>, timer
     // A sink that panics fails only this attempt. Otherwise the task's failure would restart the actor.
     let call = async { sink.attempt(&delivery, terms).await };
     let call = pin!(AssertUnwindSafe(call.instrument(span.clone())).catch_unwind());
-    let key = job.target.key;
+    let key = job.target.limits_key;
     let mut running = RunningCall { shared, job: Some(job), began };
     let returned = wait_for_call(shared, key, &mut permit, began, deadline, timer, call).await;
     let Some(job) = running.job.take() else { return };

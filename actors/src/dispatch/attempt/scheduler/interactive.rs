@@ -18,7 +18,9 @@ pub(super) struct InteractiveItem<K, T> {
 
 impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
     pub(crate) fn push_interactive(&mut self, key: K, item: T, tenant: TenantOrd, now: Instant) {
-        self.sinks.entry(key.clone()).or_insert_with(|| SinkState::new(item.policy(), now));
+        let sink =
+            self.sinks.entry(key.clone()).or_insert_with(|| SinkState::new(item.policy(), now));
+        sink.follow(&item, now);
         self.interactive.push(InteractiveItem { key, tenant, item });
         self.waiting += 1;
     }

@@ -1,5 +1,6 @@
-//! The scheduler's state for one sink.
+//! The scheduler's state for one sink, or for all sinks that share a destination.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -27,6 +28,9 @@ const OPEN_CONCURRENCY: usize = 4;
 /// The attempts that interactive hooks can add to a sink's full concurrency.
 const INTERACTIVE_RESERVE: usize = 32;
 
+/// The percentage that a tenant may use of the destination's concurrency that others leave. Its hooks may hang.
+const TENANT_PERCENT: u32 = 50;
+
 /// A sink is *quick* if its last attempt took less, and none is stalled.
 const QUICK: Duration = Duration::from_millis(100);
 
@@ -47,8 +51,10 @@ pub(super) struct SinkState<T> {
     last_ended_at: Option<Instant>,
     last_took: Duration,
     pub(super) governor: SinkGovernor,
-    /// Set for a sink with a slow start, whose handler is used to the provider's pace.
-    pub(super) gaps: Option<ArrivalGaps>,
+    /// By member. Only a sink with a slow start has them, because its handler is used to the provider's pace.
+    pub(super) gaps: BTreeMap<Option<usize>, ArrivalGaps>,
+    /// The attempts of each tenant that [shares the concurrency](Schedulable::shares_concurrency).
+    by_tenant: BTreeMap<TenantOrd, usize>,
     /// The limit that the next attempt has had to wait for.
     pub(super) limited_by: Option<Hold>,
     /// The sink is in the ring.
@@ -60,9 +66,9 @@ pub(super) struct SinkState<T> {
 
 impl<T: Schedulable> SinkState<T> {
     pub(super) fn new(policy: SinkPolicy, now: Instant) -> Self {
-        let timeout = policy.slow_start_ms.and(policy.timeout_ms).map(Duration::from_millis);
         Self {
-            gaps: timeout.map(ArrivalGaps::new),
+            gaps: BTreeMap::new(),
+            by_tenant: BTreeMap::new(),
             queue: SinkQueue::new(),
             running: 0,
             stalled: 0,
@@ -77,6 +83,34 @@ impl<T: Schedulable> SinkState<T> {
             is_pipelined: policy.is_pipelined,
             has_concurrency: policy.concurrency.is_some(),
         }
+    }
+
+    /// Prepares for an item. The members of a destination are replaced one by one, so its settings come with their items.
+    pub(super) fn follow(&mut self, item: &T, now: Instant) {
+        let (policy, member) = (item.policy(), item.candidate().member);
+        if let Some(timeout_ms) = policy.slow_start_ms.and(policy.timeout_ms) {
+            let timeout = Duration::from_millis(timeout_ms);
+            self.gaps.entry(member).or_insert_with(|| ArrivalGaps::new(timeout));
+        }
+
+        let Some(member) = member else { return };
+        self.governor.breakers.of_members.entry(member).or_default();
+        if let Some(shared) = self.governor.pacer.policy.shared_with(policy) {
+            self.governor.redefine(shared, now);
+            self.has_concurrency = shared.concurrency.is_some();
+        }
+    }
+
+    /// Forgets these members of a destination, and returns their queued items.
+    pub(super) fn remove_members(&mut self, members: &BTreeSet<usize>) -> Vec<T> {
+        for member in members {
+            self.governor.breakers.of_members.remove(member);
+            self.gaps.remove(&Some(*member));
+        }
+        if self.governor.breakers.of_members.is_empty() {
+            self.governor.pacer.expect_backlog();
+        }
+        self.queue.extract(|item| item.candidate().member.is_some_and(|it| members.contains(&it)))
     }
 
     /// The attempts in progress, stalled or not.
@@ -103,9 +137,13 @@ impl<T: Schedulable> SinkState<T> {
     }
 
     /// The circuit breaker's decision for a row. A probe that has not started yet holds back the next.
-    pub(super) fn gate(&self, gives_way: bool, now: Instant) -> BreakerGate {
-        let breaker = &self.governor.breaker;
-        let is_probe = |item: &T| breaker.held_rows().includes(item.gives_way());
+    pub(super) fn gate(&self, member: Option<usize>, gives_way: bool, now: Instant) -> BreakerGate {
+        let breakers = &self.governor.breakers;
+        let breaker = breakers.deciding(member);
+        let is_probe = |item: &T| {
+            breakers.deciding_member(item.candidate().member) == breakers.deciding_member(member)
+                && breaker.held_rows().includes(item.gives_way())
+        };
         match breaker.gate(gives_way, now) {
             BreakerGate::Probe(_) if self.queue.items().any(is_probe) => BreakerGate::Hold(None),
             gate @ (BreakerGate::Run | BreakerGate::Probe(_) | BreakerGate::Hold(_)) => gate,
@@ -117,7 +155,8 @@ impl<T: Schedulable> SinkState<T> {
         if self.concurrent() >= self.max_concurrent(limits, now) {
             return Some(Hold::SinkConcurrency);
         }
-        let is_limited = self.running >= OPEN_CONCURRENCY && self.governor.breaker.is_open();
+        let is_limited =
+            self.running >= OPEN_CONCURRENCY && self.governor.breakers.shared.is_open();
         is_limited.then_some(Hold::OpenBreakerConcurrency)
     }
 
@@ -182,18 +221,27 @@ impl<T: Schedulable> SinkState<T> {
     /// The rows that both the overload limit and the gap before the next hook allow.
     fn allowed_starts(&self, now: Instant) -> AllowedStarts {
         let allowed = self.allowed_by_load(now);
-        let Some(gaps) = self.gaps.as_ref().filter(|gaps| gaps.apply_at(now)) else {
+        if self.gaps.is_empty() {
             return allowed;
-        };
+        }
 
         let next = match allowed {
             AllowedStarts::Any(_) => self.queue.next_items().next(),
             AllowedStarts::FirstAttempt => self.queue.next_items().find(|item| item.is_first()),
             AllowedStarts::NoneUntil(_) => None,
         };
-        match next.and_then(|item| gaps.wait_until(item.arrival()?)) {
-            Some(until) if now < until => AllowedStarts::NoneUntil(until),
-            Some(_) | None => allowed,
+        let Some(until) = next.and_then(|item| gap_until(&self.gaps, item, now)) else {
+            return allowed;
+        };
+
+        // The gaps of one member of a destination do not hold the other tenants.
+        let may_pass = |item: &T| {
+            item.candidate().member.is_some() && gap_until(&self.gaps, item, now).is_none()
+        };
+        if self.queue.first_items().any(may_pass) {
+            allowed
+        } else {
+            AllowedStarts::NoneUntil(until)
         }
     }
 
@@ -244,10 +292,11 @@ impl<T: Schedulable> SinkState<T> {
     /// Starts an item of a tenant that may take a slot.
     pub(super) fn start(
         &mut self,
+        limits: SlotLimits,
         may_take: impl Fn(TenantOrd) -> bool,
         now: Instant,
     ) -> Option<StartedItem<T>> {
-        let (tenant, item) = self.pop_next(may_take, now)?;
+        let (tenant, item) = self.pop_next(limits, may_take, now)?;
         self.awaited_starts = self.awaited_starts.saturating_sub(item.is_first().into());
 
         self.running += 1;
@@ -271,8 +320,11 @@ impl<T: Schedulable> SinkState<T> {
     /// Records the start of an attempt that is already counted.
     fn begin(&mut self, tenant: TenantOrd, item: &T, now: Instant) -> AttemptPermit {
         let arrival = item.arrival();
-        if let Some((gaps, arrival)) = self.gaps.as_mut().zip(arrival) {
+        if let Some((gaps, arrival)) = self.gaps.get_mut(&item.candidate().member).zip(arrival) {
             gaps.begin(HookStart { arrival, at: now });
+        }
+        if item.shares_concurrency() {
+            *self.by_tenant.entry(tenant).or_default() += 1;
         }
 
         AttemptPermit {
@@ -289,15 +341,34 @@ impl<T: Schedulable> SinkState<T> {
     /// Removes the item that the overload limit selects.
     fn pop_next(
         &mut self,
+        limits: SlotLimits,
         may_take: impl Fn(TenantOrd) -> bool,
         now: Instant,
     ) -> Option<(TenantOrd, T)> {
-        match self.allowed_starts(now) {
-            AllowedStarts::Any(_) => self.queue.pop(may_take),
-            _ if self.newest_may_start_at(now).is_some_and(|at| at <= now) => {
-                self.queue.pop_first_attempt(may_take, QueueEnd::Newest)
+        let allowed = self.allowed_starts(now);
+        let may_start_newest = !matches!(allowed, AllowedStarts::Any(_))
+            && self.newest_may_start_at(now).is_some_and(|at| at <= now);
+
+        let concurrent = self.concurrent();
+        let own_limit = self.governor.pacer.policy.concurrency.unwrap_or(usize::MAX);
+        let max_concurrent = self.max_concurrent(limits, now).min(own_limit);
+        let may_start = |tenant, item: &T| {
+            let mine = self.by_tenant.get(&tenant).copied().unwrap_or(0);
+            let others = concurrent.saturating_sub(mine);
+            let has_share =
+                mine == 0 || remaining_share(max_concurrent, others, mine, TENANT_PERCENT) > 0;
+            let waits_for_gap = !may_start_newest
+                && item.candidate().member.is_some()
+                && gap_until(&self.gaps, item, now).is_some();
+            may_take(tenant) && has_share && !waits_for_gap
+        };
+
+        match allowed {
+            AllowedStarts::Any(_) => self.queue.pop(may_start),
+            _ if may_start_newest => self.queue.pop_first_attempt(may_start, QueueEnd::Newest),
+            AllowedStarts::FirstAttempt => {
+                self.queue.pop_first_attempt(may_start, QueueEnd::Oldest)
             }
-            AllowedStarts::FirstAttempt => self.queue.pop_first_attempt(may_take, QueueEnd::Oldest),
             AllowedStarts::NoneUntil(_) => None,
         }
     }
@@ -316,26 +387,47 @@ impl<T: Schedulable> SinkState<T> {
         let load = SinkLoad { concurrent: self.concurrent(), slots };
         let count = if permit.stalled { &mut self.stalled } else { &mut self.running };
         *count = count.saturating_sub(1);
+        if let Some(of_tenant) = self.by_tenant.get_mut(&permit.tenant) {
+            *of_tenant -= 1;
+            self.by_tenant.retain(|_, attempts| *attempts > 0);
+        }
 
         self.last_ended_at = Some(now);
         self.last_took = now.saturating_duration_since(permit.began);
         if !permit.slow {
             self.progressed_at = Some(now);
         }
-        if let Some((gaps, arrival)) = self.gaps.as_mut().zip(permit.arrival) {
+        let member = observed.candidate.member;
+        if let Some((gaps, arrival)) = self.gaps.get_mut(&member).zip(permit.arrival) {
             let response_time = (observed.signal == SinkSignal::Ok).then_some(self.last_took);
             gaps.end(HookStart { arrival, at: permit.began }, response_time);
         }
 
-        let held_before = self.governor.breaker.held_rows();
+        let breakers = &self.governor.breakers;
+        let held_before = (breakers.deciding_member(member), breakers.deciding(member).held_rows());
         let changes = self.governor.end(permit.begun, self.last_took, observed, load, policy, now);
 
-        // The queued items that the breaker now holds must wait in the store.
-        let held_rows = self.governor.breaker.held_rows();
+        // The queued items that a breaker now holds must wait in the store.
+        let breakers = &self.governor.breakers;
+        let (deciding, held_rows) =
+            (breakers.deciding_member(member), breakers.deciding(member).held_rows());
         let mut held = Vec::new();
-        if held_rows > held_before {
-            held = self.queue.extract(|item| held_rows.includes(item.gives_way()));
+        if held_rows > held_before.1 || deciding != held_before.0 {
+            held = self.queue.extract(|item| {
+                breakers.deciding_member(item.candidate().member) == deciding
+                    && held_rows.includes(item.gives_way())
+            });
         }
         AttemptEffects { changes, held }
     }
+}
+
+/// Returns the end of the gap that an item has to keep from the previous hook of its sink, if that has not passed.
+fn gap_until<T: Schedulable>(
+    gaps: &BTreeMap<Option<usize>, ArrivalGaps>,
+    item: &T,
+    now: Instant,
+) -> Option<Instant> {
+    let gaps = gaps.get(&item.candidate().member).filter(|gaps| gaps.apply_at(now))?;
+    gaps.wait_until(item.arrival()?).filter(|until| now < *until)
 }

@@ -20,6 +20,7 @@ impl Schedulable for u32 {
             seq: Seq(u64::from(*self)),
             attempts: self / 10_000,
             gives_way: *self >= REPLAYED,
+            member: None,
         }
     }
 

@@ -247,7 +247,8 @@ impl SharedStoreState {
         };
 
         let builder = self.args.setup.builder.as_ref();
-        let source = decode_stored(builder, name, &row.json).and_then(|spec| {
+        let source = decode_stored(builder, name, &row.json).and_then(|mut spec| {
+            builder.resolve(&mut spec);
             match known.and_then(|known| known.source.as_ref().ok()) {
                 Some(same) if same.revision == revision && same.spec == spec => {
                     Ok(Arc::clone(same))

@@ -27,7 +27,7 @@ pub fn with_distinct_ids(sinks: &[SinkSpec]) -> Vec<SinkSpec> {
         *sinks_by_target.entry(target).or_default() += 1;
     }
 
-    let mut distinct = sinks.to_vec();
+    let mut distinct: Vec<_> = sinks.iter().map(SinkSpec::definition).cloned().collect();
     for (index, (sink, target)) in distinct.iter_mut().zip(&targets).enumerate() {
         let (SinkSpec::Broker(sink), Some(target)) = (sink, target) else { continue };
         let shares_target = sinks_by_target.get(target) != Some(&1);

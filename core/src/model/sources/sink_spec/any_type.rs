@@ -4,7 +4,9 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-use super::{HttpSinkSpec, LogSinkSpec, PullSpec, SinkKind, SinkSpec, broker};
+use super::{
+    Destinations, HttpSinkSpec, LogSinkSpec, PullSpec, SinkKind, SinkReference, SinkSpec, broker,
+};
 use crate::model::ordering::{OrderBy, Ordered};
 
 impl SinkSpec {
@@ -15,6 +17,36 @@ impl SinkSpec {
             Self::Pull(spec) => SinkKind::Pull(spec),
             Self::Http(spec) => SinkKind::Http(spec),
             Self::Broker(spec) => SinkKind::Broker(spec),
+            Self::Reference(reference) => reference.definition.kind(),
+        }
+    }
+
+    /// Returns the sink's reference to a destination, if it is written as one.
+    pub fn reference(&self) -> Option<&SinkReference> {
+        if let Self::Reference(reference) = self { Some(reference) } else { None }
+    }
+
+    /// Returns the sink as it would be written without a destination.
+    pub fn definition(&self) -> &Self {
+        self.reference().map_or(self, |reference| &reference.definition)
+    }
+
+    /// See [`SinkReference::resolve`].
+    pub fn resolve(&mut self, destinations: &Destinations) {
+        if let Self::Reference(reference) = self {
+            reference.resolve(destinations);
+        }
+    }
+
+    /// Makes the sink an ordinary one, instead of the provider's handler.
+    pub fn withhold_provider(&mut self) {
+        match self {
+            Self::Http(http) => {
+                http.as_provider = false;
+                http.keep_host = false;
+            }
+            Self::Reference(reference) => reference.withhold_provider(),
+            Self::Log(_) | Self::Pull(_) | Self::Broker(_) => {}
         }
     }
 
@@ -25,6 +57,7 @@ impl SinkSpec {
             Self::Pull(spec) => spec.name.as_deref(),
             Self::Http(spec) => spec.name.as_deref(),
             Self::Broker(spec) => spec.name.as_deref(),
+            Self::Reference(reference) => reference.definition.name(),
         }
     }
 
@@ -34,6 +67,7 @@ impl SinkSpec {
             Self::Pull(spec) => spec.enabled,
             Self::Http(spec) => spec.enabled,
             Self::Broker(spec) => spec.enabled,
+            Self::Reference(reference) => reference.definition.is_enabled(),
         }
     }
 
@@ -44,6 +78,7 @@ impl SinkSpec {
             Self::Pull(spec) => spec.filter.as_ref(),
             Self::Http(spec) => spec.filter.as_ref(),
             Self::Broker(spec) => spec.filter.as_ref(),
+            Self::Reference(reference) => reference.definition.filter(),
         }
     }
 
@@ -54,6 +89,7 @@ impl SinkSpec {
             Self::Pull(spec) => spec.ordered.as_ref(),
             Self::Http(spec) => spec.ordered.as_ref(),
             Self::Broker(spec) => spec.ordered.as_ref(),
+            Self::Reference(reference) => reference.definition.ordered(),
         }
     }
 
@@ -64,6 +100,7 @@ impl SinkSpec {
             Self::Pull(spec) => spec.delay_ms,
             Self::Http(spec) => spec.delay_ms,
             Self::Broker(spec) => spec.delay_ms,
+            Self::Reference(reference) => reference.definition.delay_ms(),
         }
     }
 
@@ -91,6 +128,9 @@ impl<'de> Deserialize<'de> for SinkSpec {
 
         let sink = Value::deserialize(deserializer)?;
         let parsed = match sink.get("type").and_then(Value::as_str) {
+            None if sink.get("destination").is_some() => {
+                Box::deserialize(sink).map(Self::Reference)
+            }
             Some(kind) if broker::TYPES.contains(&kind) => Box::deserialize(sink).map(Self::Broker),
             // The derived code reports a `type` that is missing or not a string.
             Some("log" | "pull" | "http") | None => {

@@ -1,7 +1,8 @@
-// Every sink of the node in one table, the worst first.
+// The destinations, and every sink of the node in one table, the worst first.
 
 import { action } from '../actions.js';
 import { change, get } from '../api.js';
+import { destinations } from '../destinations.js';
 import { h } from '../dom.js';
 import { count, duration, number, shortError, words } from '../format.js';
 import { resendAll } from '../resend.js';
@@ -31,12 +32,15 @@ export const sinkLink = ({ source_id, sink }, isDirect) =>
   h('a.main', { href: isDirect ? route(`sources/${encodeURIComponent(source_id)}`) : route('hooks', { source_id, sink }) }, sink);
 
 /** @param {Page} page @param {Api.SinkStatus} own @param {() => void} after */
-export function controls(page, { source_id, sink, state, backlog }, after) {
+export function controls(page, { source_id, sink, state, backlog, destination_name }, after) {
   const [query, target] = [{ source_id, sink }, `${source_id} → ${sink}`];
+  /** @returns {Promise<string | [string, string]>} */
+  const resume = async () => ((await change('POST', 'v1/sinks/resume', query)).paused.includes(sink)
+    ? ['warn', `${target} stays paused until you resume the destination ${destination_name}, on the page Sinks`] : `Resumed ${target}`);
   return state !== 'disabled' && h('div.actions', {},
     state !== 'paused' && backlog !== 0 && action({ label: 'Resend', target: `waiting hooks of ${target}`, after, run: () => resendAll(page, ['retrying', 'pending'].map((outcome) => ({ outcome, ...query }))) }),
     state === 'paused'
-      ? action({ label: 'Resume', target, after, style: 'primary', run: () => change('POST', 'v1/sinks/resume', query).then(() => `Resumed ${target}`) })
+      ? action({ label: 'Resume', target, after, style: 'primary', run: resume })
       : action({ label: 'Pause', target, after, run: () => change('POST', 'v1/sinks/pause', query).then(() => ['plain', `Paused ${target}`]),
         question: [`Pause ${target}?`, 'The node still accepts hooks, and stores them until you resume. A pause survives restarts.'] }));
 }
@@ -69,11 +73,12 @@ export function sinks(page, isDirect) {
   const isMarked = (/** @type {Api.SinkStatus} */ own) => own.attention.includes(page.query.review);
   /** @type {ReturnType<typeof region>} */
   const view = region(page, async () => {
-    const all = worstFirst((await get('v1/sinks', filterOf(page, FIELDS))).sinks);
-    if (all.length === 0) return card(null, empty('No sinks', 'Add a source with a sink, or change the filters.'));
+    const [report, shared] = await Promise.all([get('v1/sinks', filterOf(page, FIELDS)), destinations(isDirect, () => view.refresh())]);
+    const all = worstFirst(report.sinks);
+    if (all.length === 0) return [shared, card(null, empty('No sinks', 'Add a source with a sink, or change the filters.'))];
     // Once, after the rows are drawn. Back restores the user's own position.
     page.kept.scrolled ??= setTimeout(() => view.element.querySelector('[aria-current]')?.scrollIntoView({ block: 'nearest' }));
-    return [card(null, sinkTable(page, all.slice(0, SHOWN), isDirect, isMarked, view.refresh)),
+    return [shared, card(null, sinkTable(page, all.slice(0, SHOWN), isDirect, isMarked, view.refresh)),
       all.length > SHOWN && h('p.muted', {}, `Showing the worst ${SHOWN} of ${number(all.length)} sinks. Use the filters to find others.`)];
   }, 2000);
   return [filteredHeading('Sinks', "The worst first. Success and latency (the median) are those of each sink's last 100 attempts.", filters('sinks', page, FIELDS)), view.element];

@@ -10,7 +10,7 @@ import { controls, needsAttention, sinkLink } from './sinks.js';
 const SHOWN = 50;
 const HEALTHY = ['ok', 'idle', 'disabled'];
 /** @type {Parameters<typeof filters>[2]} */
-const FIELDS = [['source_id', 'Source', 'any'], ['tenant_id', 'Tenant', 'any']];
+const FIELDS = [['source_id', 'Source', 'any'], ['tenant_id', 'Tenant', 'any'], ['destination_name', 'Destination', 'any']];
 
 /** The results of a source's requests since the node started. @param {Api.SourceHealth} health */
 function results({ source_id, accepted, duplicate, rejected, quarantined, owed, last_accepted_at, expect_every_ms, last_rejection: last, filters: counts, secrets = [] }) {
@@ -63,7 +63,7 @@ async function ingestOrigin() {
 export const sourceRoute = (id) => route(`sources/${encodeURIComponent(id)}`);
 
 /** A card for each source that matches `query`. @param {Page} page @param {Query} query @param {boolean} isDirect */
-export function sourceCards(page, query, isDirect) {
+export function sourceCards(page, { search, destination_name, ...query }, isDirect) {
   const origin = ingestOrigin();
   /** The sources of each tenant, read once. Without `sources:read`, there are none. @type {Map<string, Promise<Api.Source[]>>} */
   const tenants = new Map();
@@ -84,7 +84,7 @@ export function sourceCards(page, query, isDirect) {
       health && results(health),
       catching && catchUp(catching, view.refresh),
       sinks.length === 0 ? h('p.muted', {}, 'This source has no sinks, so its hooks are only archived.') : table(sinks, [
-        ['Sink', (own) => [h('div', {}, sinkLink(own, isDirect)), h('div.muted.wrap', {}, own.destination ?? own.type),
+        ['Sink', (own) => [h('div', {}, sinkLink(own, isDirect)), h('div.muted.wrap', {}, own.destination_name && `${own.destination_name}: `, own.destination ?? own.type),
           selection(own, page.id ? null : source?.sinks[sinks.indexOf(own)]?.filter)]],
         ['State', (own) => [badge(own.state), own.breaker && own.breaker !== 'closed' && badge(own.breaker, `breaker ${words(own.breaker)}`), consumers(own),
           own.dead ? h('div', {}, h('a', { href: route('dead-letters', { source_id: id }) }, count(own.dead, 'dead letter'))) : null]],
@@ -97,25 +97,39 @@ export function sourceCards(page, query, isDirect) {
   };
   const view = region(page, async () => {
     /** @type {[{sinks: Api.SinkStatus[]}, Api.SourceHealth[], {sources: Api.CatchUpStatus[]}]} */
-    const [{ sinks }, listed, catching] = await Promise.all([get('v1/sinks', query), healthOf({ ...query, limit: 1000 }), get('v1/catch-up')]);
+    const [{ sinks }, listed, catching] = await Promise.all([get('v1/sinks', query), healthOf({ ...query, limit: search ? 10_000 : 1000 }), get('v1/catch-up')]);
     const health = new Map(listed.map((own) => [own.source_id, own]));
     const sinksBySource = Map.groupBy(sinks, (own) => own.source_id);
     for (const id of health.keys()) if (!sinksBySource.has(id)) sinksBySource.set(id, []);
     if (sinksBySource.size === 0) return card(null, empty('No sources', 'Choose New source to add a provider.'));
+
+    const text = String(search ?? '').toLowerCase();
+    const groups = [...sinksBySource].filter(([id, own]) => [id, health.get(id)?.tenant_id].some((name) => name?.toLowerCase().includes(text))
+      && (!destination_name || own.some((sink) => sink.destination_name === destination_name)));
+    if (groups.length === 0) return card(null, empty('No sources match', 'Change the search or the filters.'));
+
     // Failing sources come first only if some would be hidden, so that rows do not move under the pointer.
-    const groups = [...sinksBySource];
     const isFailing = (/** @type {[string, Api.SinkStatus[]]} */ [id, own]) => Number([health.get(id)?.state ?? 'ok', ...own.map(({ state }) => state)]
       .some((state) => !HEALTHY.includes(state)));
     if (groups.length > SHOWN) groups.sort((a, b) => isFailing(b) - isFailing(a));
     return [await Promise.all(groups.slice(0, SHOWN).map((group) => section(group, health.get(group[0]), catching.sources.find((own) => own.source_id === group[0])))),
-      groups.length > SHOWN && h('p.muted', {}, `Showing ${SHOWN} of ${number(groups.length)} sources, failing and paused ones first. Use the filters to find others.`)];
+      groups.length > SHOWN && h('p.muted', {}, `Showing ${SHOWN} of ${number(groups.length)} sources, failing and paused ones first. Search to find others.`)];
   }, 2000);
   return view.element;
 }
 
 /** @param {Page} page @param {boolean} isDirect */
 export function sources(page, isDirect) {
+  const { search } = page.query;
+  const onsubmit = (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    const entered = new FormData(/** @type {HTMLFormElement} */ (event.currentTarget)).get('search');
+    go(route('sources', { ...filterOf(page, FIELDS), search: String(entered).trim() }));
+  };
   return [filteredHeading('Sources', isDirect ? 'In direct mode the provider retries, so you cannot pause a sink or resend a hook here.' : 'The health of each source and of its sinks. Counts start when the node starts.',
-    filters('sources', page, FIELDS), h('button.primary', { onclick: () => go(route('sources', { new: true })) }, 'New source')),
-  sourceCards(page, filterOf(page, FIELDS), isDirect)];
+    filters('sources', page, FIELDS, { search }), h('button.primary', { onclick: () => go(route('sources', { new: true })) }, 'New source')),
+  h('form.search', { onsubmit, role: 'search' },
+    h('input', { name: 'search', type: 'search', value: search, placeholder: 'A part of an id or a tenant', 'aria-label': 'Search sources', autocomplete: 'off', spellcheck: 'false' }),
+    h('button', {}, 'Search')),
+  sourceCards(page, { ...filterOf(page, FIELDS), search }, isDirect)];
 }

@@ -1,0 +1,96 @@
+//! The circuit breakers of the *members* of a destination: the sinks that refer to it. No I/O.
+//!
+//! A failure that shows that the worker is down counts against the destination's breaker, and holds every member. Any other
+//! failure counts only against the member's own breaker, so one customer's bad hooks stop nobody else. At any time one of the
+//! two decides for a row: the destination's during its outage, and otherwise the member's.
+
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+use super::breaker::{
+    BreakerEffects, BreakerPolicy, CircuitBreaker, ObservedAttempt, Probe, SinkSignal,
+};
+use crate::model::ids::Seq;
+
+/// The breaker of a sink or a destination, and those of the destination's members.
+#[derive(Debug, Default)]
+pub(crate) struct Breakers {
+    pub(crate) shared: CircuitBreaker,
+    /// Empty for a sink without a destination.
+    pub(super) of_members: BTreeMap<usize, CircuitBreaker>,
+}
+
+/// An attempt that tests whether an outage has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BreakerProbe {
+    pub(crate) cause: Probe,
+    pub(super) is_of_member: bool,
+}
+
+impl Breakers {
+    /// Returns `member` if its own breaker decides for its rows.
+    pub(super) fn deciding_member(&self, member: Option<usize>) -> Option<usize> {
+        member.filter(|member| !self.shared.is_down() && self.of_members.contains_key(member))
+    }
+
+    /// Returns the breaker that decides for the rows of `member`.
+    pub(super) fn deciding(&self, member: Option<usize>) -> &CircuitBreaker {
+        let own = self.deciding_member(member).and_then(|member| self.of_members.get(&member));
+        own.unwrap_or(&self.shared)
+    }
+
+    pub(super) fn deciding_mut(&mut self, member: Option<usize>) -> &mut CircuitBreaker {
+        let own = self.deciding_member(member).and_then(|member| self.of_members.get_mut(&member));
+        own.unwrap_or(&mut self.shared)
+    }
+
+    pub(super) fn count_open(&self) -> usize {
+        self.of_members.values().chain([&self.shared]).filter(|breaker| breaker.is_open()).count()
+    }
+
+    /// Gives the result of an attempt to the breakers that it concerns. Returns the effects on the shared one, and on the member's.
+    pub(super) fn end(
+        &mut self,
+        probe: Option<BreakerProbe>,
+        observed: ObservedAttempt,
+        policy: &BreakerPolicy,
+        now: Instant,
+    ) -> (BreakerEffects, BreakerEffects) {
+        let probe_of = |is_of_member| {
+            probe.filter(|probe| probe.is_of_member == is_of_member).map(|probe| probe.cause)
+        };
+        let Some(member) = observed.candidate.member else {
+            return (
+                self.shared.end(probe_of(false), observed, policy, now),
+                BreakerEffects::default(),
+            );
+        };
+
+        // The definition of a member may have been replaced during its attempt.
+        let mut retired = CircuitBreaker::default();
+        let own = self.of_members.get_mut(&member).unwrap_or(&mut retired);
+
+        let (mut of_shared, mut of_member) = (observed, observed);
+        match observed.signal {
+            SinkSignal::Failed(kind)
+                if kind.is_of_sink()
+                    && (self.shared.is_down()
+                        || own.likely_kind(kind, observed.candidate.seq).is_of_sink()) =>
+            {
+                of_member.signal = SinkSignal::NotSent;
+            }
+            // The worker is up, which ends the destination's outage if this was its probe.
+            SinkSignal::Failed(_) => of_shared.signal = SinkSignal::Permanent,
+            // Members take turns, so the success of a newer hook says nothing about the older hooks of another.
+            SinkSignal::Ok => of_shared.candidate.seq = Seq(0),
+            SinkSignal::Permanent | SinkSignal::Throttled(_) | SinkSignal::NotSent => {}
+        }
+
+        let shared = self.shared.end(probe_of(false), of_shared, policy, now);
+        let own = own.end(probe_of(true), of_member, policy, now);
+
+        let plan = if of_member.signal == SinkSignal::NotSent { shared.plan } else { own.plan };
+        (BreakerEffects { plan, ..shared }, own)
+    }
+}
