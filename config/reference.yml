@@ -558,6 +558,11 @@ shutdown:
   # which then resend. Exceeding the container manager's grace period ends in SIGKILL, which loses no hooks.
   drain_ms: 10000
 
+# Sinks that many sources share, by name: 1 to 64 of A-Z a-z 0-9 _ - (docs/integrate/tenants.md). Each has the keys of a source's
+# sink, except name, enabled, filter, transform, ordered, delay_ms and as_provider. Its type cannot be pull. Default: none.
+destinations:
+  app: {type: log}
+
 # The sources, by id: 1 to 64 of A-Z a-z 0-9 _ -. Default: none. Together, these examples show every key.
 sources:
   github:
@@ -638,7 +643,7 @@ sources:
     sinks:
       # http: a request to a worker. log: a log line, for testing. kafka, nats, rabbitmq, redis, sqs, google_pubsub: a
       # message to a broker, with the keys that the source `brokers` shows. pull: a queue that consumers poll, with the keys
-      # that the source `pulled` shows. Required, except that a sink with url is http.
+      # that the source `pulled` shows. Required without destination, except that a sink with url is http.
       - type: http
         # 1 to 64 of A-Z a-z 0-9 _ -, unique in the source. It identifies the sink in commands, in metrics and across
         # changes. Required for pull. Default: none; the sink's id is then its type and position, such as http:0.
@@ -790,6 +795,12 @@ sources:
       hash: [x-customer-email]
       drop_query: [key]
     sinks: [{type: log}]
+  # A sink that refers to a destination (docs/reference/delivering.md#destinations).
+  referring:
+    sinks:
+        # The name of an entry of destinations. Beside it, a sink has only name, enabled, filter, transform, ordered, delay_ms,
+        # as_provider and accepted_responses. Its name defaults to this one.
+      - destination: app
   # Broker sinks (docs/integrate/brokers.md). Each also accepts name, enabled, ordered, filter, delay_ms, tls, concurrency,
   # rate_limit and retry.
   brokers:

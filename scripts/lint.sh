@@ -18,7 +18,7 @@ lint_python() {
   venv=$(scripts/test-tools.sh python)/python
   version=$(<.python-version)
 
-  for directory in scripts tests/{hosts,github,manual,oracles} tests/clients/{auth,differential,schemas,sqs} examples/workers/python; do
+  for directory in scripts tests/{customers,hosts,github,manual,oracles} tests/clients/{auth,differential,schemas,sqs} examples/workers/python; do
     case $directory in tests/oracles | examples/*) width=88 ;; *) width=120 ;; esac
     # The program in tests/hosts runs in a Debian 12 guest, with Debian's Python.
     case $directory in tests/hosts) target=py311 ;; *) target=py${version/./} ;; esac

@@ -114,6 +114,7 @@ steps_of_clients() {
   for script in tests/{manual/balancers,console/run,clients/run,manual/{workers,develop,api_clients},github/run,oracles/run,clients/{differential,handlers,sqs,auth}}.sh; do
     printf '%s: %s "$ankusa"\n' "$script" "$script"
   done
+  echo 'tests/customers/story.py: python3 -B tests/customers/story.py "$ankusa"'
 }
 
 # `make test-drills`: the Rust tests of the drills.

@@ -14,13 +14,17 @@ use super::load::shape::number::Unit;
 use super::load::shape::text::ALIASES;
 use super::reloadable;
 use super::schema::{
-    self, ARCHIVE, CLAIM, EVENT_TYPE, FILTER, HISTORY, INTERACTIVE, Kind, PROVIDER_SWITCHES, Place,
-    SOURCE, join,
+    self, ARCHIVE, CLAIM, DESTINATION, EVENT_TYPE, FILTER, HISTORY, INTERACTIVE, Kind,
+    PROVIDER_SWITCHES, Place, SOURCE, join,
 };
 use super::sections::object_store::STORES;
 use super::sections::sinks::PUBSUB_AUTH;
 
 const REFERENCE: &str = include_str!("../../config/reference.yml");
+
+/// The place of a sink's keys in the configuration's schema.
+const SINK_PROPERTIES: &str =
+    "#/properties/sources/additionalProperties/properties/sinks/items/properties";
 
 /// Keys without a default, as (section, name).
 const REQUIRED: &[(&str, &str)] = &[
@@ -69,6 +73,10 @@ fn schema_of(pattern: &str, descriptions: &BTreeMap<String, String>) -> Value {
     let name_in_store = |store: &&str| pattern.strip_prefix(*store)?.strip_prefix('.');
     if let Some(name) = STORES.iter().skip(1).find_map(name_in_store) {
         return json!({"$ref": format!("#/properties/storage/properties/{name}")});
+    }
+
+    if let Some(name) = pattern.strip_prefix(DESTINATION).and_then(|rest| rest.strip_prefix('.')) {
+        return json!({"$ref": format!("{SINK_PROPERTIES}/{name}")});
     }
 
     let mut schema = match schema::place(pattern) {

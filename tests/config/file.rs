@@ -1161,6 +1161,7 @@ fn the_reference_shows_every_key_with_its_default() {
     let mut defaults = serde_json::to_value(Config::default()).unwrap();
     reference.as_object_mut().unwrap().remove("sources").unwrap();
     reference.as_object_mut().unwrap().remove("lifecycle").unwrap();
+    reference["destinations"] = json!({});
     defaults["pull"] = json!(parse("pull: {}").unwrap().pull);
     defaults.as_object_mut().unwrap().remove("sources").unwrap();
     // The reference also shows the blocks of store types that are not selected, although they have no effect.
@@ -1196,6 +1197,7 @@ fn shown_as(key: &str) -> Option<String> {
         ("claim_check.store.", "claim_check.store"),
         ("claim_check.stores[].", "claim_check.stores"),
         ("lifecycle.sinks[].", "lifecycle.sinks[].type"),
+        ("destinations.*.", "destinations.*.type"),
     ] {
         if key.starts_with(stores) {
             return Some(list.to_owned());

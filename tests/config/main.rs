@@ -11,6 +11,7 @@ mod command_line;
 mod conventions;
 mod defaults;
 mod delay;
+mod destinations;
 mod direct;
 mod file;
 mod filters;

@@ -20,6 +20,7 @@ mod damaged_store;
 mod dedupe_http;
 mod defaults;
 mod delay;
+mod destinations;
 mod direct;
 mod dlq_limits;
 mod docs;

@@ -103,6 +103,13 @@ async fn ctl_prints_the_counts_of_the_api_and_names_what_it_cannot_count() {
         let told = node.ctl(&["traffic", option, value]).await;
         assert!(told.code != Some(0) && told.err.contains(cause), "{}", told.err);
     }
+    for (zone, expected) in [("UTC", " (part) "), ("Europe/Berln", "is not a time zone")] {
+        let mut command = node.command();
+        command.env("TZ", zone).args(["ctl", "--socket"]).arg(node.socket());
+        command.args(["traffic", "--since", "7d", "--until", "now", "--by", "day"]);
+        let told = run(command).await;
+        assert!(told.out.contains(expected) || told.err.contains(expected), "{told:?}");
+    }
     assert_eq!(node.admin("/v1/history/traffic?text=paid").await.value()["field"], "text");
     assert!(node.ctl(&["--json", "traffic"]).await.out.contains("intervals"));
 }

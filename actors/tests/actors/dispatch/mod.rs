@@ -11,6 +11,7 @@ mod crashes;
 mod damage;
 mod delays;
 mod deliveries;
+mod destinations;
 mod dlq;
 mod dlq_limits;
 mod fairness;

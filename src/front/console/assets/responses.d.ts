@@ -1,7 +1,7 @@
 // The responses of the admin API, for the JSDoc comments. `make docs` generates this file. Do not edit it. It is not served.
 
 declare namespace Api {
-  type ApiError = { error: string; field?: string; message?: string; header?: string; reason?: string; scope?: string; id?: string; sinks?: Array<string>; tenant_id?: string; role?: string; keys?: Array<string>; pending?: number; inflight?: number; max_sources?: number; state?: string; max?: number; sources?: Array<string>; revision?: number; limit?: number; family?: string; key?: string };
+  type ApiError = { error: string; field?: string; message?: string; header?: string; reason?: string; scope?: string; id?: string; sinks?: Array<string>; destinations?: Array<string>; tenant_id?: string; role?: string; keys?: Array<string>; pending?: number; inflight?: number; max_sources?: number; state?: string; max?: number; sources?: Array<string>; revision?: number; limit?: number; family?: string; key?: string };
   type ArchiveMove = { phase: ArchiveMovePhase; segments: number; segments_done: number; last_error: string | null; message: string };
   type ArchiveMovePhase = "copying" | "backing_up" | "deleting";
   type ArchiveStatus = { enabled: boolean; node: string | null; key_prefix: string | null; pending: number; oldest_unarchived_age_ms: number | null; last_segment: LastSegment | null; failures: number; last_error: string | null; trimmed: ArchiveTrim | null };
@@ -37,6 +37,10 @@ declare namespace Api {
   type Delivery = { id: string | null; source_id: string; tenant_id: string | null; seq: number; received_at: number | null; sink: string; destination: string | null; state: DeliveryStatus; attempts: number; next_attempt_at: number | null; held_by: HeldBy | null; replay_id: string | null; last_error: string | null; response: string | null };
   type DeliveryPage = { deliveries: Array<Delivery>; next_cursor: string | null };
   type DeliveryStatus = "inflight" | "dead" | "pending" | "scheduled";
+  type DestinationList = { destinations: Array<DestinationStatus>; backlog_counted_at: number | null };
+  type DestinationPause = { destination_name: string; paused: boolean };
+  type DestinationState = "paused" | "ok" | "idle" | "unknown" | "missing" | "failing" | "impaired";
+  type DestinationStatus = { destination_name: string; type: string | null; destination: string | null; state: DestinationState; paused_at: number | null; sinks: number; failing_sinks: number; backlog: number | null; oldest_age_ms: number | null; dead: number | null; last_success_at: number | null; last_error_at: number | null; last_error: string | null };
   type DirectReport = { inflight: number; inflight_bytes: number };
   type DismissedItems = { dismissed: Array<string>; total: number; hooks: number };
   type DispatchReport = { running: number; claimed: number; breakers_open: number; backlogs_resting: number; busy_delay_ms: number };
@@ -111,7 +115,7 @@ declare namespace Api {
   type RecentSummary = { attempts: number; succeeded: number; p50_ms: number; p95_ms: number };
   type Redelivery = { id: string; replay_id: string; deliveries: number };
   type ReloadReport = { status: ReloadStatus; changed: Array<string>; warnings: Array<string> };
-  type ReloadStatus = "reloaded" | "unchanged";
+  type ReloadStatus = "reloaded" | "unchanged" | "would_reload";
   type RemainingCopy = { kind: string; until: number | null; message: string };
   type Replay = { id: string; kind: ReplayKind; state: ReplayState; filter: ReplayFilter; rate: number; max_lag_ms: number; created_at: number; updated_at: number; finished_at: number | null; unit: CountUnit; moved: number; scanned: number; total: number; skipped: number; skipped_by: Record<string, number>; delivered: number; dead: number; retried?: number; still_waiting?: StillWaiting; waiting: string | null; error: string | null; missing?: Array<Gap>; fleet?: CoveredNodes };
   type ReplayFilter = { source_id?: string; id?: string; tenant?: string; since?: number; until?: number; from?: number; to?: number; sinks?: Array<number | string>; force?: boolean; tenant_id?: string; event_type?: string; key?: string; outcome?: string; sink?: string; status?: string; text?: string; ids?: Array<string>; undelivered_only?: boolean; skipped?: boolean; to_sink?: string; keep_dead_letters?: boolean; filter?: Record<string, unknown>; clock_error_ms?: number };
@@ -137,7 +141,7 @@ declare namespace Api {
   type ScrubTotals = { took_ms: number; rows: number; bytes: number; findings: number };
   type SecretUse = { last_used_at: number | null };
   type Severity = "critical" | "warning";
-  type Sink = { type?: SinkType | string; name?: string; url?: string; enabled?: boolean; method?: SinkMethod | string; headers?: SinkHeaders; timeout_ms?: number; secret?: string | Array<string>; allow_unsigned?: boolean; as_provider?: boolean; keep_host?: boolean; auth?: SinkAuth | SinkAuthName | string; max_response_bytes?: number; ordered?: boolean | SinkOrdered; filter?: SinkFilter; delay_ms?: number; transform?: SinkTransform; tls?: SinkTls | boolean; concurrency?: number; rate_limit?: SinkRateLimit; permanent_statuses?: Array<number>; accepted_responses?: Array<SinkAcceptedResponses>; retry?: SinkRetry; visibility_timeout_ms?: number; expire_after_ms?: number; inline_max_bytes?: number; idle_timeout_ms?: number; publish_timeout_ms?: number; max_message_bytes?: number; brokers?: Array<string>; topic?: string; key?: string; partitioner?: SinkPartitioner | string; max_record_bytes?: number; ssl?: boolean; sasl?: SinkSasl; servers?: Array<string>; subject?: string; exchange?: string; exchange_type?: SinkExchangeType | string; routing_key?: string; max_inflight?: number; channel?: string; queue_url?: string; region?: string; endpoint?: string; message_group_id?: string; access_key_id?: string; secret_access_key?: string; session_token?: string; project?: string; token?: string; service_account_key?: string; batch?: boolean; batch_linger_ms?: number; batch_max_entries?: number; batch_max_bytes?: number; batch_queue_max?: number; batch_queue_max_bytes?: number; batch_queue_tenant_max?: number; batch_max_inflight?: number; ordering_key?: Record<string, unknown> | string };
+  type Sink = { type?: SinkType | string; name?: string; url?: string; enabled?: boolean; method?: SinkMethod | string; headers?: SinkHeaders; timeout_ms?: number; secret?: string | Array<string>; allow_unsigned?: boolean; as_provider?: boolean; keep_host?: boolean; auth?: SinkAuth | SinkAuthName | string; max_response_bytes?: number; ordered?: boolean | SinkOrdered; filter?: SinkFilter; delay_ms?: number; transform?: SinkTransform; tls?: SinkTls | boolean; concurrency?: number; rate_limit?: SinkRateLimit; permanent_statuses?: Array<number>; accepted_responses?: Array<SinkAcceptedResponses>; retry?: SinkRetry; visibility_timeout_ms?: number; expire_after_ms?: number; inline_max_bytes?: number; idle_timeout_ms?: number; publish_timeout_ms?: number; max_message_bytes?: number; brokers?: Array<string>; topic?: string; key?: string; partitioner?: SinkPartitioner | string; max_record_bytes?: number; ssl?: boolean; sasl?: SinkSasl; servers?: Array<string>; subject?: string; exchange?: string; exchange_type?: SinkExchangeType | string; routing_key?: string; max_inflight?: number; channel?: string; queue_url?: string; region?: string; endpoint?: string; message_group_id?: string; access_key_id?: string; secret_access_key?: string; session_token?: string; project?: string; token?: string; service_account_key?: string; batch?: boolean; batch_linger_ms?: number; batch_max_entries?: number; batch_max_bytes?: number; batch_queue_max?: number; batch_queue_max_bytes?: number; batch_queue_tenant_max?: number; batch_max_inflight?: number; destination?: string; ordering_key?: Record<string, unknown> | string };
   type SinkAcceptedResponses = { status?: number; contains?: string };
   type SinkAuth = { type?: SinkAuthType | string; token_url?: string; client_id?: string; client_secret?: string; client_auth?: SinkAuthClientAuth | string; scopes?: Array<string>; audience?: string; resource?: string; tls?: SinkAuthTls; service?: string; region?: string; access_key_id?: string; secret_access_key?: string; session_token?: string; service_account_key?: string; username?: string; password?: string; token?: string; nkey_seed?: string; jwt?: string };
   type SinkAuthClientAuth = "basic" | "post";
@@ -158,7 +162,7 @@ declare namespace Api {
   type SinkSasl = { mechanism?: SinkSaslMechanism | string; username?: string; password?: string };
   type SinkSaslMechanism = "plain" | "scram_sha_256" | "scram_sha_512";
   type SinkState = "ok" | "failing" | "idle" | "paused" | "disabled" | "unknown" | "unpolled" | "late" | "stalled" | "impaired";
-  type SinkStatus = { source_id: string; tenant_id: string; sink: string; type: string; destination: string | null; state: SinkState; paused_at: number | null; breaker: "closed" | "open" | "half_open" | null; reduced_concurrency: number | null; backlog: number | null; oldest_age_ms: number | null; consecutive_failures: number | null; recent: RecentSummary | null; last_success_at: number | null; last_error_at: number | null; last_error: string | null; last_response: string | null; pull: PullQueueReport | null; selected: number | null; dead: number | null; attention: Array<string> };
+  type SinkStatus = { source_id: string; tenant_id: string; sink: string; type: string; destination: string | null; destination_name: string | null; state: SinkState; paused_at: number | null; breaker: "closed" | "open" | "half_open" | null; reduced_concurrency: number | null; backlog: number | null; oldest_age_ms: number | null; consecutive_failures: number | null; recent: RecentSummary | null; last_success_at: number | null; last_error_at: number | null; last_error: string | null; last_response: string | null; pull: PullQueueReport | null; selected: number | null; dead: number | null; attention: Array<string> };
   type SinkTls = { ca_file?: string; cert_file?: string; key_file?: string };
   type SinkTransform = { body?: string; content_type?: string; headers?: SinkTransformHeaders };
   type SinkTransformHeaders = Record<string, string | number | boolean>;
@@ -179,6 +183,8 @@ declare namespace Api {
   type SourceMethods = "POST" | "PUT" | "PATCH" | "DELETE" | "GET";
   type SourceOnVerifyFailure = "reject" | "quarantine" | "accept_flag";
   type SourceOrigin = "api" | "config";
+  type SourcePage = { entries: Array<Source>; total: number; unreadable: Array<UnreadableSource>; next_cursor: string | null };
+  type SourcePatch = Record<string, unknown>;
   type SourceProvider = "adyen" | "asana" | "aws_sns" | "basic" | "bearer" | "bitbucket" | "calendly" | "clerk" | "cloudevents" | "discord" | "docusign" | "dropbox" | "event_grid" | "forgejo" | "fusionauth" | "gitea" | "github" | "gitlab" | "google_pubsub" | "hmac" | "hubspot" | "intercom" | "jira" | "jwt" | "linear" | "linkedin" | "livekit" | "mailchimp" | "mailgun" | "meta" | "microsoft_graph" | "monday" | "netlify" | "none" | "notion" | "okta" | "openai" | "paddle" | "paypal" | "polar" | "polar_legacy" | "qstash" | "razorpay" | "replicate" | "resend" | "sendgrid" | "shopify" | "slack" | "square" | "standard_webhooks" | "strava" | "stream" | "stripe" | "svix" | "telegram" | "trello" | "twilio" | "twitch" | "twitter" | "typeform" | "vercel" | "woocommerce" | "workos" | "xero" | "zendesk" | "zoom";
   type SourceRateLimit = { rate?: number; burst?: number; bytes_rate?: number; bytes_burst?: number };
   type SourceReply = { sink?: string; within_ms?: number; interactive?: SourceReplyInteractive | boolean };
@@ -238,7 +244,10 @@ declare namespace Api {
   type Response<Request extends string> =
     Request extends `GET v1/tenants/${string}/sources/${string}` ? Source :
     Request extends `PUT v1/tenants/${string}/sources/${string}` ? Source :
+    Request extends `PATCH v1/tenants/${string}/sources/${string}` ? Source :
     Request extends `GET v1/tenants/${string}/queue` ? TenantQueue :
+    Request extends `POST v1/destinations/${string}/pause` ? DestinationPause :
+    Request extends `POST v1/destinations/${string}/resume` ? DestinationPause :
     Request extends `POST v1/hooks/${string}/resend` ? ResendReport :
     Request extends `POST v1/hooks/${string}/redeliver` ? Redelivery :
     Request extends `GET v1/tenants/${string}/rate-limit` ? TenantRateLimit :
@@ -273,6 +282,7 @@ declare namespace Api {
     Request extends `GET v1/queue` ? NodeQueue :
     Request extends `GET v1/deliveries` ? DeliveryPage :
     Request extends `GET v1/sinks` ? SinkList :
+    Request extends `GET v1/destinations` ? DestinationList :
     Request extends `GET v1/history` ? HistoryPage :
     Request extends `GET v1/hooks` ? HookList :
     Request extends `GET v1/archive` ? ArchiveStatus :
@@ -290,6 +300,7 @@ declare namespace Api {
     Request extends `DELETE v1/quarantine` ? PurgedQuarantine :
     Request extends `POST v1/erases` ? EraseResult :
     Request extends `GET v1/erases` ? HookErases :
+    Request extends `GET v1/sources` ? SourcePage :
     Request extends `GET v1/source-health` ? SourceHealthList :
     Request extends `GET v1/providers` ? ProviderList :
     Request extends `GET v1/traffic` ? TrafficIntervals :
