@@ -638,7 +638,7 @@ sources:
     # A hook that no sink selects: archive stores it for a later replay, and needs the role storage. discard acknowledges
     # it without storing it.
     unmatched: archive
-    # The destinations. A sink keeps its deliveries when it is moved, renamed or given a new URL. With [], the source only
+    # Where its hooks are delivered. A sink keeps its deliveries when it is moved, renamed or given a new URL. With [], the source only
     # archives its hooks, which needs the role storage.
     sinks:
       # http: a request to a worker. log: a log line, for testing. kafka, nats, rabbitmq, redis, sqs, google_pubsub: a

@@ -1061,7 +1061,7 @@ fn patterns(value: &Value, pattern: &str, found: &mut BTreeSet<String>) {
             for (name, value) in fields {
                 let below = match pattern {
                     "" => name.clone(),
-                    "sources" => "sources.*".to_owned(),
+                    "sources" | "destinations" => format!("{pattern}.*"),
                     headers if headers.ends_with(".headers") => format!("{headers}.*"),
                     "sources.*.verify.claims" => format!("{pattern}.*"),
                     section => format!("{section}.{name}"),
@@ -1243,9 +1243,7 @@ fn every_key_of_the_reference_has_a_comment_with_its_bounds() {
     let lines: Vec<&str> = text.lines().collect();
     for (key, kind) in KEYS
         .iter()
-        .filter(|(key, _)| {
-            !key.starts_with("sources.") && !key.ends_with(['*', ']']) && key != "edition"
-        })
+        .filter(|(key, _)| !key.contains(".*.") && !key.ends_with(['*', ']']) && key != "edition")
         .filter(|(key, _)| shown_as(key).as_ref() == Some(key))
     {
         let Some((section, name)) = key.rsplit_once('.') else { panic!("{key}") };

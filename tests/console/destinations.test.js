@@ -19,7 +19,7 @@ for (const tenant of ['acme', 'globex']) {
 const listed = (page) => page.locator('section.source h2 a').allTextContents();
 
 test('a destination shows its backlog, and is paused and resumed as a whole', async (t) => {
-  const { page, see } = await open(t, node, 'sinks');
+  const { page, see, inspect } = await open(t, node, 'sinks');
   const row = page.locator('.destinations tbody tr');
   await row.getByRole('button', { name: /^Pause/ }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'Pause' }).click();
@@ -27,6 +27,7 @@ test('a destination shows its backlog, and is paused and resumed as a whole', as
 
   for (const tenant of ['acme', 'globex']) await node.send(`${tenant}.orders`, '{}');
   await row.locator('[data-label=Waiting]', { hasText: '2' }).waitFor();
+  await inspect('destinations');
   await page.locator('.sinks').getByRole('button', { name: /^Resume/ }).first().click();
   await see('stays paused until you resume the destination app');
 
@@ -35,7 +36,7 @@ test('a destination shows its backlog, and is paused and resumed as a whole', as
 });
 
 test('the sources are searched by a part of their id, and filtered by their destination', async (t) => {
-  const { page, see } = await open(t, node, 'sinks');
+  const { page, see, inspect } = await open(t, node, 'sinks');
   await page.locator('.destinations').getByRole('link', { name: 'app' }).click();
   await until(async () => String(await listed(page)) === 'acme.orders,globex.orders');
 
@@ -43,6 +44,7 @@ test('the sources are searched by a part of their id, and filtered by their dest
   await search.fill('GLOB');
   await search.press('Enter');
   await until(async () => String(await listed(page)) === 'globex.orders');
+  await inspect('source-search');
 
   await search.fill('own');
   await search.press('Enter');

@@ -98,6 +98,23 @@ test('the keyboard chooses a bar and opens it', async (t) => {
   assert.equal(addressOf(page).since, String(hour.since));
 });
 
+test('a finger first chooses a bar, and opens it with a second tap', async (t) => {
+  const { page, see } = await open(t, node, 'traffic?since=24h');
+  await see('by hour');
+  const plot = page.locator('.progress .plot');
+  const { x, width } = await plot.boundingBox();
+  const tap = async () => {
+    await plot.dispatchEvent('pointerdown', { pointerType: 'touch', clientX: x + width - 1 });
+    await plot.dispatchEvent('click');
+  };
+
+  await tap();
+  assert.match(await page.locator('.progress h2').textContent(), /\d\d:00 to \d\d:\d\d/);
+  assert.match(page.url(), /#\/traffic/);
+  await tap();
+  await listsHooks(page, (await node.api('/v1/history/traffic?by=hour')).rows.at(-1).count);
+});
+
 test('no hooks, an empty range and more than 1,000 types are each explained', async (t) => {
   const own = await start();
   const { page, see, click, filter, inspect } = await open(t, own, 'traffic');

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::common::node::{run, sink};
+use crate::common::node::{merge, run, sink};
 use crate::common::worker::{self, Worker};
 use crate::common::{Answer, Client, TestNode, until};
 
@@ -17,6 +17,11 @@ async fn with_destination(app: Value) -> TestNode {
         json!({"source_store": source_store, "health": health, "destinations": {"app": app}}),
     )
     .await
+}
+
+fn write_destination(node: &mut TestNode, app: Value) {
+    node.configure(json!({"destinations": {"app": app}}));
+    node.config_file();
 }
 
 async fn tell(node: &TestNode, method: &str, target: &str, body: &Value) -> Answer {
@@ -68,7 +73,7 @@ async fn a_pause_holds_every_source_across_a_kill_and_one_reload_moves_their_del
     let incident = incident_with(&node, "the destination app").await;
     assert_eq!(incident["next"], "Run `ankusa ctl sinks resume --destination app`.");
 
-    node.configure(json!({"destinations": {"app": sink(&new)}}));
+    write_destination(&mut node, sink(&new));
     let planned = node.ctl(&["--json", "reload", "--dry-run"]).await.value();
     assert_eq!(
         (&planned["status"], &planned["changed"]),
@@ -91,7 +96,7 @@ async fn a_destination_in_use_is_not_reloaded_away_and_a_start_without_it_holds_
 
     let unsigned = json!({"type": "http", "url": worker.url("/hooks"), "allow_unsigned": false});
     for broken in [unsigned, Value::Null] {
-        node.configure(json!({"destinations": {"app": broken}}));
+        write_destination(&mut node, broken);
         for reload in [&["reload", "--dry-run"][..], &["reload"]] {
             let refused = node.ctl(reload).await;
             assert!(refused.code == Some(1) && refused.err.contains("a.in"), "{refused:?}");
@@ -104,7 +109,7 @@ async fn a_destination_in_use_is_not_reloaded_away_and_a_start_without_it_holds_
     let incident = incident_with(&node, "source_misconfigured").await;
     assert!(incident["next"].as_str().unwrap().contains("destinations.app"), "{incident}");
 
-    node.configure(json!({"destinations": {"app": sink(&worker)}}));
+    write_destination(&mut node, sink(&worker));
     assert_eq!(node.ctl(&["reload"]).await.code, Some(0));
     assert_eq!(node.ctl(&["retry", "--source", "a.in"]).await.code, Some(0));
     receives(&worker, 1).await;
@@ -200,7 +205,7 @@ async fn the_wrong_secret_of_one_customer_is_a_warning_and_those_of_many_page() 
     }
 
     let incident = fail_until(&["a"], "warning").await;
-    assert!(incident["effects"].to_string().contains("Tenant: a."), "{incident}");
+    assert!(incident["effects"].to_string().contains("Owner: the tenant a."), "{incident}");
     let next = incident["next"].as_str().unwrap();
     assert!(
         next.contains("`ankusa ctl sources patch a in FILE`") && !next.contains("reload"),
@@ -213,7 +218,7 @@ async fn the_wrong_secret_of_one_customer_is_a_warning_and_those_of_many_page() 
 async fn a_check_without_secrets_lists_what_it_skips_and_finds_the_other_errors() {
     let check = async |more: Value| {
         let mut app = json!({"url": "${APP_URL}", "secret": "${file:/missing/secret}"});
-        crate::common::node::merge(&mut app, more);
+        merge(&mut app, more);
         let source = json!({"provider": "stripe", "verify": {"secret": "${STRIPE}"}, "sinks": [{"destination": "app"}]});
         let node =
             TestNode::new(json!({"destinations": {"app": app}, "sources": {"stripe": source}}));

@@ -43,7 +43,7 @@ impl Health {
 
         for finding in open {
             let Some(tenant) = with_wrong_secret(finding).map(str::to_owned) else { continue };
-            finding.note("Tenant", tenant);
+            finding.note("Owner", format!("the tenant {tenant}"));
             if !are_many {
                 finding.severity = Severity::Warning;
             }

@@ -139,7 +139,7 @@ mod tests {
     fn only_a_scheme_of_the_file_can_be_the_cause_of_a_mismatch() {
         let custom = facts(json!({"type": "hmac", "secret": "s", "signature_header": "x-sig"}));
         let preset = facts(json!({"type": "github", "secret": "s"}));
-        let names_hash = |facts: VerificationFacts| facts.repair_of_mismatch().contains("hash");
+        let names_hash = |facts: VerificationFacts| facts.repair_of_mismatch("a").contains("hash");
         assert_eq!((names_hash(custom), names_hash(preset)), (true, false));
     }
 }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::breaker::{
     BreakerEffects, BreakerPolicy, CircuitBreaker, ObservedAttempt, Probe, SinkSignal,
 };
+use crate::dispatch::rows::failure::FailureKind;
 use crate::model::ids::Seq;
 
 /// The breaker of a sink or a destination, and those of the destination's members.
@@ -19,6 +20,10 @@ pub(crate) struct Breakers {
     pub(crate) shared: CircuitBreaker,
     /// Empty for a sink without a destination.
     pub(super) of_members: BTreeMap<usize, CircuitBreaker>,
+    /// The successes of all members.
+    successes: u64,
+    /// For each member that has got 502 or 503 since its last success, the value of `successes` at the first such failure.
+    rejected_since: BTreeMap<usize, u64>,
 }
 
 /// An attempt that tests whether an outage has ended.
@@ -45,6 +50,27 @@ impl Breakers {
         own.unwrap_or(&mut self.shared)
     }
 
+    pub(super) fn remove_member(&mut self, member: usize) {
+        self.of_members.remove(&member);
+        self.rejected_since.remove(&member);
+    }
+
+    /// Blames a member for a 502 or 503, if it keeps getting those while the worker accepts other hooks.
+    fn likely_kind(&mut self, member: usize, kind: FailureKind, seq: Seq) -> FailureKind {
+        let Some(own) = self.of_members.get(&member).filter(|_| kind == FailureKind::Gateway)
+        else {
+            return kind;
+        };
+        let since = *self.rejected_since.entry(member).or_insert(self.successes);
+        if self.shared.is_down() {
+            kind
+        } else if since < self.successes {
+            FailureKind::Handler
+        } else {
+            own.likely_kind(kind, seq)
+        }
+    }
+
     pub(super) fn count_open(&self) -> usize {
         self.of_members.values().chain([&self.shared]).filter(|breaker| breaker.is_open()).count()
     }
@@ -67,27 +93,31 @@ impl Breakers {
             );
         };
 
+        let (mut of_shared, mut of_member) = (observed, observed);
+        match observed.signal {
+            SinkSignal::Failed(kind) => {
+                match self.likely_kind(member, kind, observed.candidate.seq) {
+                    kind if kind.is_of_sink() => of_member.signal = SinkSignal::NotSent,
+                    // The worker is up, which ends the destination's outage if this was its probe.
+                    kind => {
+                        of_shared.signal = SinkSignal::Permanent;
+                        of_member.signal = SinkSignal::Failed(kind);
+                    }
+                }
+            }
+            SinkSignal::Ok => {
+                self.successes += 1;
+                self.rejected_since.remove(&member);
+                // Members take turns, so the success of a newer hook says nothing about the older hooks of another.
+                of_shared.candidate.seq = Seq(0);
+            }
+            SinkSignal::Permanent | SinkSignal::Throttled(_) | SinkSignal::NotSent => {}
+        }
+        let shared = self.shared.end(probe_of(false), of_shared, policy, now);
+
         // The definition of a member may have been replaced during its attempt.
         let mut retired = CircuitBreaker::default();
         let own = self.of_members.get_mut(&member).unwrap_or(&mut retired);
-
-        let (mut of_shared, mut of_member) = (observed, observed);
-        match observed.signal {
-            SinkSignal::Failed(kind)
-                if kind.is_of_sink()
-                    && (self.shared.is_down()
-                        || own.likely_kind(kind, observed.candidate.seq).is_of_sink()) =>
-            {
-                of_member.signal = SinkSignal::NotSent;
-            }
-            // The worker is up, which ends the destination's outage if this was its probe.
-            SinkSignal::Failed(_) => of_shared.signal = SinkSignal::Permanent,
-            // Members take turns, so the success of a newer hook says nothing about the older hooks of another.
-            SinkSignal::Ok => of_shared.candidate.seq = Seq(0),
-            SinkSignal::Permanent | SinkSignal::Throttled(_) | SinkSignal::NotSent => {}
-        }
-
-        let shared = self.shared.end(probe_of(false), of_shared, policy, now);
         let own = own.end(probe_of(true), of_member, policy, now);
 
         let plan = if of_member.signal == SinkSignal::NotSent { shared.plan } else { own.plan };

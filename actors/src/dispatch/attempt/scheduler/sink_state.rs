@@ -104,7 +104,7 @@ impl<T: Schedulable> SinkState<T> {
     /// Forgets these members of a destination, and returns their queued items.
     pub(super) fn remove_members(&mut self, members: &BTreeSet<usize>) -> Vec<T> {
         for member in members {
-            self.governor.breakers.of_members.remove(member);
+            self.governor.breakers.remove_member(*member);
             self.gaps.remove(&Some(*member));
         }
         if self.governor.breakers.of_members.is_empty() {

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::dispatch::DispatchConfig;
-use crate::dispatch::attempt::breaker::SinkSignal;
+use crate::dispatch::attempt::breaker::{AttemptCandidate, SinkSignal};
 use crate::dispatch::rows::failure::FailureKind;
 use crate::dispatch::shares::PROGRESS_WINDOW;
 use crate::model::ids::Seq;

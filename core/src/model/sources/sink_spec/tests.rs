@@ -105,7 +105,7 @@ fn every_sink_with_retries_keeps_its_time_limit() {
             SinkSpec::Http(spec) => spec.policy(),
             SinkSpec::Broker(spec) => spec.policy(),
             SinkSpec::Pull(spec) => spec.policies().map(|(policy, _)| policy),
-            SinkSpec::Log(_) => unreachable!(),
+            SinkSpec::Log(_) | SinkSpec::Reference(_) => unreachable!(),
         };
         assert_eq!(policy.unwrap().retry.max_elapsed_ms, Some(7));
     }

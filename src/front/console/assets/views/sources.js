@@ -128,7 +128,7 @@ export function sources(page, isDirect) {
   };
   return [filteredHeading('Sources', isDirect ? 'In direct mode the provider retries, so you cannot pause a sink or resend a hook here.' : 'The health of each source and of its sinks. Counts start when the node starts.',
     filters('sources', page, FIELDS, { search }), h('button.primary', { onclick: () => go(route('sources', { new: true })) }, 'New source')),
-  h('form.filters.search', { onsubmit, role: 'search' },
+  h('form.search', { onsubmit, role: 'search' },
     h('input', { name: 'search', type: 'search', value: search, placeholder: 'A part of an id or a tenant', 'aria-label': 'Search sources', autocomplete: 'off', spellcheck: 'false' }),
     h('button', {}, 'Search')),
   sourceCards(page, { ...filterOf(page, FIELDS), search }, isDirect)];
