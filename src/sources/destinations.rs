@@ -13,6 +13,7 @@ use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::ports::Sink;
 use ankusa_actors::sources::DestinationAddress;
+use serde_json::{Map, Value, json};
 
 use super::SourceRules;
 use crate::config::key::{child, is_within};
@@ -99,6 +100,15 @@ impl SourceRules {
             }
         }
         ConfigErrors::none_of(errors).map(|()| addresses)
+    }
+
+    /// Gives a reference that has not been validated the type and the default name that its destination implies.
+    pub(super) fn add_type_of_destination(&self, sink: &mut Map<String, Value>) {
+        let Some(name) = sink.get("destination").and_then(Value::as_str) else { return };
+        if let Some((name, destination)) = self.destinations().definitions.get_key_value(name) {
+            sink.entry("type").or_insert_with(|| json!(destination.sink)["type"].take());
+            sink.entry("name").or_insert_with(|| json!(name));
+        }
     }
 
     /// Returns the error of a reference that cannot be resolved. That of an unknown destination names the known ones.

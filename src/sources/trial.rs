@@ -91,6 +91,10 @@ impl SourceRules {
             return Err(ConfigError::must("sinks", bound, sinks.len().to_string()).into());
         }
 
+        sinks
+            .iter_mut()
+            .filter_map(Value::as_object_mut)
+            .for_each(|sink| self.add_type_of_destination(sink));
         let originals = replace_sinks(sinks);
         let (spec, mut warnings) = config::submitted_source(source)?;
         warnings.extend(originals.warnings);

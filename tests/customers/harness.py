@@ -128,7 +128,9 @@ class Node:
 
     def ctl(self, *words: str, text: str = "") -> Any:
         command = [sys.argv[1], "ctl", "--json", *words]
-        done = subprocess.run(command, cwd=self.directory, env={}, input=text, capture_output=True, text=True)
+        done = subprocess.run(
+            command, cwd=self.directory, env={}, input=text, capture_output=True, text=True, check=False
+        )
         assert done.returncode == 0, f"ctl {' '.join(words)}: {done.stderr}"
         return json.loads(done.stdout)
 
@@ -137,7 +139,12 @@ class Node:
         secrets = {}
         for tenant, name in ((f"c{number}", name) for number in range(count) for name in PROVIDERS):
             secret = secrets[f"{tenant}.{name}"] = os.urandom(16).hex()
-            source = {"name": name, "provider": "github", "verify": {"secret": secret}, "sinks": [{"destination": "app"}]}
+            source = {
+                "name": name,
+                "provider": "github",
+                "verify": {"secret": secret},
+                "sinks": [{"destination": "app"}],
+            }
             status, reply = request(self.admin, "POST", f"/v1/tenants/{tenant}/sources", json.dumps(source).encode())
             assert status == 201, reply
         return secrets

@@ -1,6 +1,6 @@
 """Prints the times and the memory of a node with 900 sources, and with 9,000. Each time is the median of five.
 
-    python3 tests/customers/scale.py PATH_OF_THE_BINARY
+python3 tests/customers/scale.py PATH_OF_THE_BINARY
 """
 
 import statistics

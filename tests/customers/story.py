@@ -1,6 +1,6 @@
 """300 customers with three sources each share one worker, which goes down, moves and is paused, while hooks keep coming.
 
-    python3 tests/customers/story.py PATH_OF_THE_BINARY
+python3 tests/customers/story.py PATH_OF_THE_BINARY
 """
 
 import json
@@ -126,7 +126,10 @@ def tell(node: Node, old: Worker, messages: list[dict[str, str]]) -> None:
     assert not providers.rejected, providers.rejected
     check_limits(old)
     check_limits(new)
-    print(f"{len(providers.acknowledged)} hooks arrived. Messages:", *(f"{it['event']}: {it['thing']}." for it in messages))
+    print(
+        f"{len(providers.acknowledged)} hooks arrived. Messages:",
+        *(f"{it['event']}: {it['thing']}." for it in messages),
+    )
 
 
 def main() -> None:

@@ -95,7 +95,7 @@ async fn a_destination_in_use_is_not_reloaded_away_and_a_start_without_it_holds_
     create(&node, "a", json!({})).await;
 
     let unsigned = json!({"type": "http", "url": worker.url("/hooks"), "allow_unsigned": false});
-    for broken in [unsigned, Value::Null] {
+    for broken in [unsigned, Value::Null, json!({"type": "log"}), Value::Null] {
         write_destination(&mut node, broken);
         for reload in [&["reload", "--dry-run"][..], &["reload"]] {
             let refused = node.ctl(reload).await;
@@ -134,6 +134,7 @@ async fn a_patch_changes_only_its_keys_and_an_invalid_one_changes_nothing() {
     for (patch, cause) in [
         (json!({"verify": null}), "verify: is empty"),
         (json!({"verify": {"secrte": null}}), "verify.secrte: unknown key"),
+        (json!({"provider": "stripe"}), "provider: cannot be patched"),
         (json!({"name": "other"}), "name: cannot be changed"),
         (json!({"sinks": [{"destination": "ap"}]}), "no destination"),
         (json!({"sinks": [{"url": "https://a.test/", "as_provider": true}]}), "verify.secret"),
@@ -153,6 +154,46 @@ async fn a_patch_changes_only_its_keys_and_an_invalid_one_changes_nothing() {
         assert_eq!(told.value()["max_body_bytes"], 500);
         assert_eq!(accepted().await, statuses);
     }
+}
+
+#[tokio::test]
+async fn a_handler_is_converted_without_its_secret_but_not_without_its_role() {
+    let worker = taking().await;
+    let node = with_destination(sink(&worker)).await;
+    let verify = json!({"secret": "github-7q2x9k4m8v1z"});
+    let source =
+        json!({"name": "in", "provider": "github", "verify": verify, "sinks": [sink(&worker)]});
+    assert_eq!(tell(&node, "POST", "/v1/tenants/a/sources", &source).await.status, 201);
+
+    for (reference, status) in [
+        (json!({"destination": "app"}), 400),
+        (json!({"destination": "app", "as_provider": true}), 200),
+    ] {
+        let patched =
+            tell(&node, "PATCH", "/v1/tenants/a/sources/in", &json!({"sinks": [reference]})).await;
+        assert!(
+            patched.status == status && patched.text().contains("as_provider"),
+            "{}",
+            patched.text()
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_trial_renders_the_template_of_a_reference() {
+    let worker = taking().await;
+    let node = with_destination(sink(&worker)).await;
+    create(&node, "a", json!({})).await;
+    let id = node.post("/webhooks/a.in", br#"{"n": 7}"#).await.id();
+
+    let file = node.path("source.yml");
+    std::fs::write(&file, "sinks: [{destination: app, transform: {body: '[{{ json.n }}]'}}]")
+        .unwrap();
+    let tried = node.ctl(&["try", &id, file.to_str().unwrap()]).await;
+    assert!(
+        tried.out.contains("sinks[0] (app): selected") && tried.out.contains("[7]"),
+        "{tried:?}"
+    );
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use figment::value::{Dict, Value};
 use super::environment::Environment;
 use super::file::bounded;
 use crate::config::error::{ConfigError, ConfigErrors};
-use crate::config::key::{child, element};
+use crate::config::key::{child, element, is_within, within_sink};
 
 /// The maximum size of a referenced file, in bytes.
 const MAX_FILE_BYTES: u64 = 65_536;
@@ -83,8 +83,12 @@ pub(super) fn expand_with_stand_ins(dict: &mut Dict, environment: &Environment) 
 
 /// Returns a URL, or a secret that differs for each key, and that is both hexadecimal and base64.
 fn stand_in(key: &str, name: &str) -> String {
-    let is_url = name.ends_with("url") || name == "endpoint";
-    if is_url { "https://missing.example/".to_owned() } else { sha256_hex(key.as_bytes()) }
+    if name.ends_with("url") || name == "endpoint" {
+        return "https://missing.example/".to_owned();
+    }
+    let signs_deliveries = within_sink(key).is_some_and(|key| is_within(key, "secret"));
+    let prefix = if signs_deliveries { "whsec_" } else { "" };
+    format!("{prefix}{}", sha256_hex(key.as_bytes()))
 }
 
 /// Returns the key of a value that has a reference. Reads no variable or file, and changes nothing.

@@ -117,7 +117,9 @@ pub(in crate::config) fn auth_keys_of(kind: Option<&str>, auth_kind: Option<&str
 pub(crate) fn unknown_in_sink(sink: &Map<String, Value>) -> Vec<String> {
     let mut warnings = Vec::new();
     let kind = sink.get("type").and_then(Value::as_str).unwrap_or_default();
-    if !TYPES.contains(&kind) && !sink.contains_key("destination") {
+    if kind.is_empty() && sink.contains_key("destination") {
+        warnings.push("destination: the configuration has no such destination".to_owned());
+    } else if !TYPES.contains(&kind) {
         warnings.push(format!("type: must be one of {}", TYPES.join(", ")));
     }
 

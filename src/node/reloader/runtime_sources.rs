@@ -1,6 +1,8 @@
 //! Checks that the runtime sources still work with the `egress` rules and the destinations of a reloaded file.
 
-use ankusa_actors::sources::{BuildSource, Source, SourceSet, StoredSource};
+use ankusa_actors::model::sink_change::{SinkChange, SinkSummary};
+use ankusa_actors::model::source::SourceSpec;
+use ankusa_actors::sources::{BuildSource, Source, SourceSet};
 
 use crate::sources::SourceRules;
 
@@ -12,8 +14,8 @@ pub(super) fn broken_by(rules: &SourceRules, running: &SourceSet) -> Vec<String>
     let mut denied = Vec::new();
     let mut without_destination = Vec::new();
     for stored in running.stored.values() {
-        let StoredSource { spec, source, .. } = stored.as_ref();
-        let mut spec = spec.clone();
+        let source = &stored.source;
+        let mut spec = stored.spec.clone();
         rules.resolve(&mut spec);
 
         // A source that already lacks its destination must not block the reload that repairs another.
@@ -21,7 +23,9 @@ pub(super) fn broken_by(rules: &SourceRules, running: &SourceSet) -> Vec<String>
             Err(why) => denied.push((source.id.as_str(), why)),
             Ok(_) if destination_problem(source).is_some() => {}
             Ok(new) => {
-                without_destination.extend(destination_problem(&new).map(|why| (&*source.id, why)));
+                let problem =
+                    destination_problem(&new).or_else(|| effect_on_backlog(&stored.spec, &spec));
+                without_destination.extend(problem.map(|why| (&*source.id, why)));
             }
         }
     }
@@ -40,10 +44,16 @@ pub(super) fn broken_by(rules: &SourceRules, running: &SourceSet) -> Vec<String>
             ids += &format!(" and {more} more");
         }
         problems.push(format!(
-            "destinations: with this file, the deliveries of these runtime sources wait: {ids} ({why})"
+            "destinations: this file stops the deliveries of these runtime sources: {ids} ({why})"
         ));
     }
     problems
+}
+
+/// A destination that becomes a log takes over no waiting deliveries.
+fn effect_on_backlog(before: &SourceSpec, after: &SourceSpec) -> Option<String> {
+    let [before, after] = [before, after].map(SinkSummary::of_source);
+    SinkChange::new(&before, &after).possible_effects().pop().map(|effect| effect.text)
 }
 
 fn destination_problem(source: &Source) -> Option<String> {

@@ -147,6 +147,8 @@ pub(crate) enum SinkSignal {
     Permanent,
     /// The sink is up, and requests fewer deliveries, for this long if it specified a time.
     Throttled(Option<Duration>),
+    /// A destination throttles only this hook's tenant, as far as the node can tell.
+    TenantThrottled,
     Failed(FailureKind),
     /// The sink's template failed, so nothing is known about the receiver.
     NotSent,
@@ -400,12 +402,15 @@ impl CircuitBreaker {
                     Some(Success::after(self.last_success, observed.candidate.seq, now));
                 self.end_outage()
             }
-            SinkSignal::Permanent | SinkSignal::Throttled(_) if probe.is_some() => {
+            SinkSignal::Permanent | SinkSignal::Throttled(_) | SinkSignal::TenantThrottled
+                if probe.is_some() =>
+            {
                 self.end_outage()
             }
-            SinkSignal::Permanent | SinkSignal::Throttled(_) | SinkSignal::NotSent => {
-                BreakerEffects::default()
-            }
+            SinkSignal::Permanent
+            | SinkSignal::Throttled(_)
+            | SinkSignal::TenantThrottled
+            | SinkSignal::NotSent => BreakerEffects::default(),
             SinkSignal::Failed(kind) => self.failed(probe, observed, kind, policy, now),
         }
     }

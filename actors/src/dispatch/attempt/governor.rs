@@ -193,6 +193,7 @@ impl SinkGovernor {
                 self.pacer.throttled(requested, load.concurrent, policy, now)
             }
             SinkSignal::Throttled(_)
+            | SinkSignal::TenantThrottled
             | SinkSignal::Permanent
             | SinkSignal::Failed(_)
             | SinkSignal::NotSent => None,

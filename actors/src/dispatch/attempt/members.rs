@@ -105,6 +105,10 @@ impl Breakers {
                     }
                 }
             }
+            // The member's other hooks wait as if its worker were down.
+            SinkSignal::TenantThrottled => {
+                of_member.signal = SinkSignal::Failed(FailureKind::Gateway)
+            }
             SinkSignal::Ok => {
                 self.successes += 1;
                 self.rejected_since.remove(&member);
@@ -120,7 +124,10 @@ impl Breakers {
         let own = self.of_members.get_mut(&member).unwrap_or(&mut retired);
         let own = own.end(probe_of(true), of_member, policy, now);
 
-        let plan = if of_member.signal == SinkSignal::NotSent { shared.plan } else { own.plan };
+        // A throttled hook keeps the wait that the worker has requested.
+        let is_own_failure = matches!(observed.signal, SinkSignal::Failed(_))
+            && of_member.signal != SinkSignal::NotSent;
+        let plan = if is_own_failure { own.plan } else { shared.plan };
         (BreakerEffects { plan, ..shared }, own)
     }
 }

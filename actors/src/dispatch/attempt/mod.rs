@@ -12,3 +12,4 @@ mod results;
 pub(super) mod runner;
 pub(super) mod scheduler;
 mod sink_queue;
+mod tenant_shares;

@@ -242,7 +242,9 @@ impl OverloadControl {
             {
                 self.timed_out(attempt, took, full_concurrency.max(start.concurrent), now);
             }
-            SinkSignal::Failed(_) | SinkSignal::Throttled(_) => self.timeouts = 0,
+            SinkSignal::Failed(_) | SinkSignal::Throttled(_) | SinkSignal::TenantThrottled => {
+                self.timeouts = 0;
+            }
             SinkSignal::NotSent => {}
         }
     }

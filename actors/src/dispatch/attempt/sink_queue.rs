@@ -133,8 +133,10 @@ impl<T: Schedulable> SinkQueue<T> {
     }
 
     /// The first item of each tenant.
-    pub(super) fn first_items(&self) -> impl Iterator<Item = &T> {
-        self.by_tenant.values().filter_map(|of_tenant| Some(&of_tenant.items.front()?.item))
+    pub(super) fn first_items(&self) -> impl Iterator<Item = (TenantOrd, &T)> {
+        self.by_tenant
+            .iter()
+            .filter_map(|(tenant, queue)| Some((*tenant, &queue.items.front()?.item)))
     }
 
     pub(super) fn push(&mut self, item: T, tenant: TenantOrd, weight: u32) {

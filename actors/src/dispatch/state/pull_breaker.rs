@@ -90,6 +90,7 @@ impl DispatchState {
             | SinkSignal::Ok
             | SinkSignal::Permanent
             | SinkSignal::Throttled(_)
+            | SinkSignal::TenantThrottled
             | SinkSignal::NotSent => signal,
         };
         let observed =

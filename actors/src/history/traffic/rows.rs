@@ -1,8 +1,8 @@
 //! The rows of a count. Hooks are added in the order of time, so only the groups of one period need histograms at once.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::RangeInclusive;
 
 use schemars::JsonSchema;
@@ -35,9 +35,7 @@ pub struct TrafficRow {
     pub figures: TrafficFigures,
 }
 
-#[derive(
-    Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct TrafficGroup {
     /// Only by `source`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,7 +67,7 @@ pub(super) struct TrafficRows {
 struct OpenPeriod {
     /// `None` if the count has no periods.
     times: Option<RangeInclusive<u64>>,
-    groups: HashMap<TrafficGroup, FigureSums>,
+    groups: BTreeMap<TrafficGroup, FigureSums>,
     rest: Option<FigureSums>,
 }
 
@@ -146,7 +144,7 @@ impl TrafficRows {
             let whole = self.grouping.period_of(at_ms);
             let times =
                 whole.map(|whole| since_ms.max(*whole.start())..=until_ms.min(*whole.end()));
-            OpenPeriod { times, groups: HashMap::new(), rest: None }
+            OpenPeriod { times, groups: BTreeMap::new(), rest: None }
         })
     }
 }

@@ -121,6 +121,53 @@ async fn the_sources_share_the_concurrency_and_a_tenant_whose_hooks_hang_leaves_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_start_that_one_tenant_fills_does_not_hold_another() {
+    let world = customers(2);
+    for probe in &world.probes {
+        let mut policy = probe.policy.lock().unwrap();
+        (policy.slow_start_ms, policy.timeout_ms) = (Some(300_000), Some(300_000));
+    }
+    world.probes[0].script.slow(Duration::from_secs(20));
+    let node = world.start().await;
+    world.send_many(&node, 0, "c0", 60).await;
+
+    for sent in 1..=10 {
+        secs(12).await;
+        world.send_to(&node, 1, "c1", "quick").await;
+        millis(500).await;
+        assert_eq!(world.probes[1].asked().len(), sent);
+    }
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_throttle_slows_only_its_tenant_until_another_gets_one_too() {
+    let world = customers(3);
+    let node = world.start().await;
+    let throttle = Outcome::RetryAfter { ms: 4_000, reason: status_reason(429) };
+    world.probes[0].script.answer_otherwise(throttle.clone());
+    world.send_many(&node, 0, "c0", 500).await;
+    millis(500).await;
+    world.send_to(&node, 1, "c1", "passes").await;
+    millis(100).await;
+    assert_eq!(world.probes[1].asked().len(), 1);
+    // The first attempts, and the probes that its new hooks have saved up.
+    assert!(world.probes[0].asked().len() < 100, "{}", world.probes[0].asked().len());
+
+    world.probes[2].script.answer([throttle]);
+    world.send_to(&node, 2, "c2", "throttled").await;
+    millis(100).await;
+    world.send_to(&node, 1, "c1", "waits").await;
+    secs(1).await;
+    assert_eq!(world.probes[1].asked().len(), 1);
+
+    answer_all(&world, &Outcome::Ok);
+    secs(60).await;
+    assert_eq!(world.hooks(), 0);
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_deliveries_to_a_missing_destination_wait_without_an_attempt_until_it_is_back() {
     let world = sharing(World::new(&[1]), Some("it is missing"));
     let node = world.start().await;

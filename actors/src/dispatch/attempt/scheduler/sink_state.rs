@@ -11,6 +11,7 @@ use crate::dispatch::attempt::breaker::{BreakerGate, BreakerPolicy, ObservedAtte
 use crate::dispatch::attempt::governor::{SinkGovernor, SinkLoad};
 use crate::dispatch::attempt::overload::AllowedStarts;
 use crate::dispatch::attempt::sink_queue::{QueueEnd, Schedulable, SinkQueue};
+use crate::dispatch::attempt::tenant_shares::TenantShares;
 use crate::dispatch::hold::{Hold, Wait};
 use crate::dispatch::shares::{is_recent, remaining_share};
 use crate::model::ids::TenantOrd;
@@ -27,9 +28,6 @@ const OPEN_CONCURRENCY: usize = 4;
 
 /// The attempts that interactive hooks can add to a sink's full concurrency.
 const INTERACTIVE_RESERVE: usize = 32;
-
-/// The percentage that a tenant may use of the destination's concurrency that others leave. Its hooks may hang.
-const TENANT_PERCENT: u32 = 50;
 
 /// A sink is *quick* if its last attempt took less, and none is stalled.
 const QUICK: Duration = Duration::from_millis(100);
@@ -53,8 +51,7 @@ pub(super) struct SinkState<T> {
     pub(super) governor: SinkGovernor,
     /// By member. Only a sink with a slow start has them, because its handler is used to the provider's pace.
     pub(super) gaps: BTreeMap<Option<usize>, ArrivalGaps>,
-    /// The attempts of each tenant that [shares the concurrency](Schedulable::shares_concurrency).
-    by_tenant: BTreeMap<TenantOrd, usize>,
+    tenants: TenantShares,
     /// The limit that the next attempt has had to wait for.
     pub(super) limited_by: Option<Hold>,
     /// The sink is in the ring.
@@ -68,7 +65,7 @@ impl<T: Schedulable> SinkState<T> {
     pub(super) fn new(policy: SinkPolicy, now: Instant) -> Self {
         Self {
             gaps: BTreeMap::new(),
-            by_tenant: BTreeMap::new(),
+            tenants: TenantShares::default(),
             queue: SinkQueue::new(),
             running: 0,
             stalled: 0,
@@ -235,7 +232,7 @@ impl<T: Schedulable> SinkState<T> {
         };
 
         // The gaps of one member of a destination do not hold the other tenants.
-        let may_pass = |item: &T| {
+        let may_pass = |(_, item): (TenantOrd, &T)| {
             item.candidate().member.is_some() && gap_until(&self.gaps, item, now).is_none()
         };
         if self.queue.first_items().any(may_pass) {
@@ -251,11 +248,21 @@ impl<T: Schedulable> SinkState<T> {
         let is_awaited =
             || self.awaited_starts > 0 && self.queue.items().any(Schedulable::is_first);
         match self.governor.allowed_starts(self.concurrent(), now) {
-            AllowedStarts::NoneUntil(_) if is_awaited() => AllowedStarts::FirstAttempt,
+            AllowedStarts::NoneUntil(_) if is_awaited() || self.may_idle_tenant_pass(now) => {
+                AllowedStarts::FirstAttempt
+            }
             allowed @ (AllowedStarts::Any(_)
             | AllowedStarts::FirstAttempt
             | AllowedStarts::NoneUntil(_)) => allowed,
         }
+    }
+
+    /// Whether a tenant without a running attempt may exceed a slow start that one customer has filled. That at most doubles it.
+    fn may_idle_tenant_pass(&self, now: Instant) -> bool {
+        let mut first_items = self.queue.first_items();
+        self.tenants.is_dominated(self.concurrent())
+            && self.governor.state(None, now).reduced_concurrency.is_none()
+            && first_items.any(|(tenant, item)| self.tenants.is_idle(tenant) && item.is_first())
     }
 
     /// The time from which a new hook may start first, if one is waiting.
@@ -324,7 +331,7 @@ impl<T: Schedulable> SinkState<T> {
             gaps.begin(HookStart { arrival, at: now });
         }
         if item.shares_concurrency() {
-            *self.by_tenant.entry(tenant).or_default() += 1;
+            self.tenants.begin(tenant);
         }
 
         AttemptPermit {
@@ -350,13 +357,17 @@ impl<T: Schedulable> SinkState<T> {
             && self.newest_may_start_at(now).is_some_and(|at| at <= now);
 
         let concurrent = self.concurrent();
+        let is_passing =
+            matches!(self.governor.allowed_starts(concurrent, now), AllowedStarts::NoneUntil(_))
+                && self.may_idle_tenant_pass(now);
         let own_limit = self.governor.pacer.policy.concurrency.unwrap_or(usize::MAX);
         let max_concurrent = self.max_concurrent(limits, now).min(own_limit);
         let may_start = |tenant, item: &T| {
-            let mine = self.by_tenant.get(&tenant).copied().unwrap_or(0);
-            let others = concurrent.saturating_sub(mine);
-            let has_share =
-                mine == 0 || remaining_share(max_concurrent, others, mine, TENANT_PERCENT) > 0;
+            let has_share = if is_passing {
+                self.tenants.is_idle(tenant)
+            } else {
+                self.tenants.has_share(tenant, concurrent, max_concurrent)
+            };
             let waits_for_gap = !may_start_newest
                 && item.candidate().member.is_some()
                 && gap_until(&self.gaps, item, now).is_some();
@@ -387,10 +398,8 @@ impl<T: Schedulable> SinkState<T> {
         let load = SinkLoad { concurrent: self.concurrent(), slots };
         let count = if permit.stalled { &mut self.stalled } else { &mut self.running };
         *count = count.saturating_sub(1);
-        if let Some(of_tenant) = self.by_tenant.get_mut(&permit.tenant) {
-            *of_tenant -= 1;
-            self.by_tenant.retain(|_, attempts| *attempts > 0);
-        }
+        let signal = self.tenants.end(permit.tenant, observed.signal, now);
+        let observed = ObservedAttempt { signal, ..observed };
 
         self.last_ended_at = Some(now);
         self.last_took = now.saturating_duration_since(permit.began);

@@ -119,7 +119,7 @@ function byHour(title, hours, fields, style) {
   const totals = Object.fromEntries(fields.map(([name]) => [name, sum(hours.map((hour) => hour[name]))]));
   return chart({
     title, marks: 'bars', range, points: hours, format: number, style,
-    series: fields.map(([name, label]) => [(hour) => hour[name], label]),
+    series: fields.map(([name, label]) => [(/** @type {Api.TrafficHour} */ hour) => hour[name], label]),
     summary: { ...hours[0], ...totals },
     caption: `last ${hours.length > 24 ? `${hours.length / 24} days` : `${hours.length} hours`}, by hour`,
     shaded: hours.filter((hour) => hour.partial),

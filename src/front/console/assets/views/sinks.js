@@ -34,7 +34,7 @@ export const sinkLink = ({ source_id, sink }, isDirect) =>
 /** @param {Page} page @param {Api.SinkStatus} own @param {() => void} after */
 export function controls(page, { source_id, sink, state, backlog, destination_name }, after) {
   const [query, target] = [{ source_id, sink }, `${source_id} → ${sink}`];
-  /** @returns {Promise<string | [string, string]>} */
+  /** @returns {Promise<string | ['warn', string]>} */
   const resume = async () => ((await change('POST', 'v1/sinks/resume', query)).paused.includes(sink)
     ? ['warn', `${target} stays paused until you resume the destination ${destination_name}, on the page Sinks`] : `Resumed ${target}`);
   return state !== 'disabled' && h('div.actions', {},

@@ -40,7 +40,7 @@ function charts({ rows, total, oldest_at, missing, unreadable }, selection, rang
   };
   return h('div.grid.wide.charts', {},
     chart({ ...shared, title: 'Hooks', caption: `${number(total.count)} in all, by ${period}`, marks: 'bars', format: number, style: 'progress',
-      series: OUTCOMES.map(([name, label]) => [(point) => point[name], label.toLowerCase()]) }),
+      series: OUTCOMES.map(([name, label]) => [(/** @type {Api.TrafficFigures} */ point) => point[name], label.toLowerCase()]) }),
     chart({ ...shared, title: 'Handler latency', caption: `by ${period}`, marks: 'lines', format: duration,
       series: [[(point) => point.handler_p50_ms, 'p50'], [(point) => point.handler_p95_ms, 'p95']] }));
 }
