@@ -342,7 +342,7 @@ test('a source that rejects its hooks needs attention, and filters show their co
   await see('The last reload failed');
   await page.getByRole('link', { name: 'Review: Source github is accepting no hooks' }).click();
   await see('the signature does not match the secret');
-  assert.deepEqual(await page.locator('dt:text-is("Rejected") + dd').allTextContents(), ['3']);
+  assert.equal(await page.locator('dt:text-is("Rejected") + dd').textContent(), '3');
   await go('Sources');
   for (const text of ['1 hook selected', '0 archived, 2 discarded', HOSTILE]) await see(text);
   assert.equal(await page.locator('main :is(img, script)').count(), 0);

@@ -165,7 +165,7 @@ test('a purged hook does not read like a delivered one, even if only history has
   assert.deepEqual(await page.locator('tbody .badge').allTextContents(), ['purged', 'delivered']);
   await page.getByTitle(purged).click();
   for (const text of ['Not delivered: purged', 'The body and the headers are no longer stored']) await see(text);
-  assert.equal(await page.locator('main button:not(.copy), .badge.good:is(main *)').count(), 0);
+  assert.deepEqual(await page.locator('main button:not(.copy), .badge.good:is(main *)').allTextContents(), ['Erase']);
   assert.doesNotMatch(await page.locator('main').textContent(), /null|undefined/);
 });
 

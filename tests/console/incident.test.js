@@ -28,8 +28,9 @@ test('a failing sink leads to its hooks, a corrected template, a resend and an e
   const { page, see, go, click, accept, filter, search } = await open(t, node, '');
   await page.getByText('More', { exact: true }).click();
   await see(`Times in ${ZONE}`);
-  await page.getByRole('img', { name: /^Delivery attempts/ }).hover();
-  await page.locator('.outcomes h2 time').waitFor();
+  const attempts = page.getByRole('img', { name: /^Delivery attempts/ });
+  await attempts.hover({ position: { x: (await attempts.boundingBox()).width - 2, y: 10 } });
+  await page.locator('.outcomes h2', { hasText: /\d\d:\d\d/ }).waitFor();
   await page.getByRole('link', { name: /^Review: The .* failing/ }).click();
   const marked = page.locator('tbody tr:first-child[aria-current]');
   assert.match(await marked.textContent(), /^acme\.shop → chatfailing0%of 3.*3transform: /);
