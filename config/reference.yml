@@ -798,8 +798,8 @@ sources:
   # A sink that refers to a destination (docs/reference/delivering.md#destinations).
   referring:
     sinks:
-        # The name of an entry of destinations. Beside it, a sink has only name, enabled, filter, transform, ordered, delay_ms,
-        # as_provider and accepted_responses. Its name defaults to this one.
+        # The name of an entry of destinations. A sink with this key can set only name, enabled, filter, transform, ordered,
+        # delay_ms, as_provider and accepted_responses. The sink's name defaults to the destination's.
       - destination: app
   # Broker sinks (docs/integrate/brokers.md). Each also accepts name, enabled, ordered, filter, delay_ms, tls, concurrency,
   # rate_limit and retry.

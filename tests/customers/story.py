@@ -94,7 +94,7 @@ def check_limits(worker: Worker) -> None:
     assert shortest_s > 4, f"{hooks} requests came within {shortest_s:.1f} s"
 
 
-def tell(node: Node, old: Worker, messages: list[dict[str, str]]) -> None:
+def run_story(node: Node, old: Worker, messages: list[dict[str, str]]) -> None:
     def about_outage() -> list[str]:
         return [message["event"] for message in messages if message["thing"] == "the destination app"]
 
@@ -145,7 +145,7 @@ def main() -> None:
         }
         node = Node(Path(directory), config | destination(worker))
         try:
-            tell(node, worker, messages)
+            run_story(node, worker, messages)
         except AssertionError:
             print(*Path(directory, "node.log").read_text().splitlines()[-30:], sep="\n")
             raise

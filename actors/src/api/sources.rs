@@ -176,7 +176,7 @@ impl Operation for PatchSource {
 }
 
 /// A JSON Merge Patch (RFC 7396) with the keys of a source: a mapping is merged, `null` removes a key, and any other value replaces
-/// the stored one. A list, such as `sinks`, is replaced as a whole. In a list of secrets, `[REDACTED]` stands for all stored ones.
+/// the stored one. A list, such as `sinks`, is replaced completely. In a list of secrets, `[REDACTED]` keeps all stored ones.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct SourcePatch(pub Map<String, Value>);
 

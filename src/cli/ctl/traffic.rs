@@ -24,7 +24,7 @@ use super::render::{NOTHING, OutputShape, age, printable};
 use super::scan::must_respond;
 use super::search::HookSelection;
 
-/// Stands for every field of the row that sums up the remaining groups.
+/// The label in every field of the row that sums up the remaining groups.
 const REST: &str = "(rest)";
 
 const FIGURE_HEADINGS: [&str; 8] = [

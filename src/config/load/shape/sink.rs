@@ -60,7 +60,7 @@ impl Shaper<'_> {
     /// Reports and removes the keys that each source must set for itself, and returns the others.
     fn keys_of_destination(&mut self, kind: Option<&str>, sink: &mut Dict, key: &str) -> SinkKeys {
         for name in KEYS_OF_SOURCE.into_iter().filter(|name| sink.remove(name).is_some()) {
-            let text = "is not a key of a destination; write it beside `destination` in each source's sink";
+            let text = "is not a key of a destination; write it in each sink that refers to the destination";
             self.error(&child(key, name), text);
         }
         if kind == Some("pull") {
