@@ -21,8 +21,21 @@ export function toast(tone, title, text) {
   if (tone === 'good' || tone === 'plain') setTimeout(close, TOAST_MS);
 }
 
-/** The page can change between the clicks of a double click, so the second may hit another button. @param {MouseEvent} event */
+/** @param {MouseEvent} event */
 const isSecondClick = (event) => event.detail > 1;
+
+/** The first click of a double click can open or close a dialog, or change the view. The second must not hit what appears there. */
+export function dropStrayClicks() {
+  /** @type {EventTarget | null} */
+  let first = null;
+  addEventListener('click', (event) => {
+    if (!isSecondClick(event)) first = event.target;
+    else if (event.target !== first) {
+      event.preventDefault();
+      event.stopPropagation();
+    }
+  }, { capture: true });
+}
 
 /**
  * Opens a modal dialog with the focus on Cancel, and returns whether the user confirmed.
@@ -39,7 +52,7 @@ export function confirm(verb, [title, effect], style) {
     h('h2', { id: 'question' }, typeof title === 'string' ? prose(title) : title), h('div.effect', {}, effect),
     h('div.actions', {},
       h('button', { autofocus: true, onclick: () => dialog.close() }, 'Cancel'),
-      h(`button.${style}`, { onclick: (event) => isSecondClick(event) || accept() }, verb))));
+      h(`button.${style}`, { onclick: accept }, verb))));
   document.body.append(dialog);
   dialog.showModal();
   dialog.addEventListener('close', () => {
@@ -47,6 +60,24 @@ export function confirm(verb, [title, effect], style) {
     resolve(false);
   });
   return promise;
+}
+
+/** A warning within a question. @param {Child} text */
+export const warning = (text) => h('p.notice.warn', {}, h('span', {}, text));
+
+/**
+ * Tries a change as a dry run, and asks the user if the node has warnings. Returns the response to the change, or null if the user declines.
+ * @template {{warnings?: string[]}} Response
+ * @param {string} verb @param {string} title @param {(query: Query) => Promise<Response>} request
+ */
+export async function afterDryRun(verb, title, request) {
+  const { warnings = [] } = await request({ dry_run: true });
+  if (warnings.length > 0 && !await confirm(verb, [title, warnings.map((text) => warning(prose(text)))], 'primary')) return null;
+
+  // Deliveries may have arrived while the question was open.
+  const response = await request({});
+  for (const text of response.warnings ?? []) if (!warnings.includes(text)) toast('warn', 'Applied with a warning', text);
+  return response;
 }
 
 /**
@@ -66,6 +97,7 @@ export function action({ label, target, run, question, style, showsTarget, disab
   const name = `${label}: ${target}`;
   const onclick = async (/** @type {MouseEvent} */ event) => {
     const button = /** @type {HTMLElement} */ (event.currentTarget);
+    // A refresh can give the same button another action between the two clicks.
     if (isSecondClick(event) || running.has(name) || (question && !(await confirm(label, question, style ?? 'primary')))) return;
     running.add(name);
     button.ariaBusy = 'true';

@@ -3,7 +3,7 @@
 // The token is kept only in open tabs and is sent as a header, never as a cookie, so another site cannot make the browser
 // use it. Without tokens, the node rejects another site's requests by their Origin and Host headers.
 
-const ROOT = new URL('../', import.meta.url);
+export const ROOT = new URL('../', import.meta.url);
 // A proxy can serve the consoles of several nodes under one origin.
 const SESSION = `ankusa.session ${ROOT.pathname}`;
 const SIGN_OUT = `ankusa.sign-out ${ROOT.pathname}`;
@@ -29,18 +29,21 @@ export function signOut() {
   location.reload();
 }
 
+const tabs = new BroadcastChannel(SESSION);
+
+/** Sends this tab's session to the others. @param {boolean} isNew after a sign-in, it replaces theirs */
+export const sendSession = (isNew) => token.get() && tabs.postMessage({ session: sessionStorage.getItem(SESSION), isNew });
+
 /** Shares the session among the open tabs, and requests theirs if this tab has none. @param {() => void} onReceived */
 export function shareSession(onReceived) {
-  const tabs = new BroadcastChannel(SESSION);
-  let isRequesting = !token.get();
-  tabs.onmessage = ({ data: { session } }) => {
-    if (!session && token.get()) tabs.postMessage({ session: sessionStorage.getItem(SESSION) });
-    if (!session || !isRequesting || token.get()) return;
-    isRequesting = false;
-    sessionStorage.setItem(SESSION, session);
-    onReceived();
+  tabs.onmessage = ({ data: { session, isNew } }) => {
+    if (!session) sendSession(false);
+    else if (isNew || !token.get()) {
+      sessionStorage.setItem(SESSION, session);
+      onReceived();
+    }
   };
-  if (isRequesting) tabs.postMessage({});
+  if (!token.get()) tabs.postMessage({});
   addEventListener('storage', ({ key }) => key === SIGN_OUT && location.reload());
 }
 
@@ -84,8 +87,13 @@ export async function send(method, path, query = {}, init = {}) {
   throw new ApiError(response.status, await response.json().catch(() => ({})));
 }
 
-/** @template {string} Path @param {Path} path @param {Query} [query] @returns {Promise<Api.Response<`GET ${Path}`>>} */
-export const get = async (path, query) => (await send('GET', path, query)).json();
+/**
+ * @template {string} Path @param {Path} path @param {Query} [query]
+ * @param {AbortSignal} [signal] ends a slow request, which occupies one of the browser's six connections to the node
+ * @returns {Promise<Api.Response<`GET ${Path}`>>}
+ */
+export const get = async (path, query, signal) =>
+  (await send('GET', path, query, signal && { signal: AbortSignal.any([signal, AbortSignal.timeout(READ_TIMEOUT_MS)]) })).json();
 
 /** The configuration is a free-form document to the API. */
 export const getConfig = async () => /** @type {KnownKeys} */ (/** @type {unknown} */ (await get('v1/config')));
@@ -122,24 +130,6 @@ export async function list(path, key, query, limit) {
   return { rows, more: Boolean(cursor) };
 }
 
-/**
- * Opens the stream of live events. Its iterator yields them in batches until the stream ends or fails.
- * @param {Query} query @param {AbortSignal} signal
- */
-export async function tail(query, signal) {
-  const { body } = await send('GET', 'v1/tail', query, { signal });
-  const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
-  return (async function* () {
-    for (let rest = ''; ;) {
-      const chunk = await reader?.read().catch(() => undefined);
-      if (!chunk || chunk.done) return;
-      const lines = (rest + chunk.value).split('\n');
-      rest = lines.pop() ?? '';
-      yield lines.filter(Boolean).map((line) => /** @type {Api.TailEvent} */ (JSON.parse(line)));
-    }
-  })();
-}
-
 /** Resolves after `ms`, or when `signal` aborts. @param {number} ms @param {AbortSignal} [signal] @returns {Promise<void>} */
 export function sleep(ms, signal) {
   return new Promise((resolve) => {
@@ -148,6 +138,6 @@ export function sleep(ms, signal) {
       resolve();
     };
     signal?.addEventListener('abort', wake);
-    setTimeout(wake, ms);
+    setTimeout(wake, signal?.aborted ? 0 : ms);
   });
 }

@@ -1,6 +1,7 @@
 // The frame of the console: navigation, theme, session, and the view that the address selects.
 
-import { get, shareSession, signOut, sleep, token } from './api.js';
+import { dropStrayClicks } from './actions.js';
+import { get, sendSession, shareSession, signOut, sleep, token } from './api.js';
 import { h, patch } from './dom.js';
 import { count } from './format.js';
 import { audit } from './views/audit.js';
@@ -146,7 +147,7 @@ function askForToken() {
   isSignedOut = true;
   const wasRejected = token.get() !== null;
   token.clear();
-  mount('Sign in', () => signIn(wasRejected, begin));
+  mount('Sign in', () => signIn(wasRejected, () => begin().then(() => sendSession(true))));
   part('main').querySelector('input')?.focus();
 }
 
@@ -203,6 +204,7 @@ addEventListener('keydown', (event) => {
   finder.select();
 });
 addEventListener('unauthorized', askForToken);
+dropStrayClicks();
 part('main').addEventListener('click', followRow);
 history.scrollRestoration = 'manual';
 addEventListener('hashchange', (event) => {
@@ -216,7 +218,7 @@ addEventListener('hashchange', (event) => {
 
 let hasBegun = false;
 // Another tab's session usually arrives during the probe.
-shareSession(() => hasBegun && begin());
+shareSession(() => hasBegun && isSignedOut && begin());
 await probe();
 hasBegun = true;
 await begin();

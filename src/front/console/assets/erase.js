@@ -1,6 +1,6 @@
 // Erasing hooks. A dry run finds them, the user confirms, and exactly those ids are erased.
 
-import { confirm, toast } from './actions.js';
+import { confirm, toast, warning } from './actions.js';
 import { change, get, sleep } from './api.js';
 import { h } from './dom.js';
 import { count, number, words } from './format.js';
@@ -28,7 +28,7 @@ const lines = (texts) => texts.map((text) => h('div', {}, text));
 function ask(found) {
   const states = Object.entries(found.matched_by).map(([state, hooks]) => `${number(hooks)} ${words(state)}`);
   return confirm('Erase', [`Erase ${count(found.matched, 'hook')}?`, [
-    omissions(found).map((text) => h('p.notice.warn', {}, h('span', {}, text))),
+    omissions(found).map(warning),
     h('p', {}, `The matches: ${states.join(', ')}.`),
     h('p', {}, "This cannot be undone. It removes their headers, their bodies and the handler's responses, and cancels their deliveries."),
   ]], 'danger');

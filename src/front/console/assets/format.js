@@ -45,7 +45,7 @@ export const eventId = (dedupeKey) => dedupeKey.replace(/@[0-9a-f]{16}$/i, '');
 /** @param {string} error */
 export const shortError = (error) => error.replace(/^worker answered /, 'HTTP ');
 
-/** Returns a live event's reason in words. That of an attempt already is. @param {Api.TailEvent} event */
+/** Returns a live event's reason in words. That of an attempt already is. @param {Pick<Api.TailEvent, 'reason' | 'sink'>} event */
 export const reasonOf = ({ reason, sink }) => (reason && !sink ? CAUSES[words(reason)] ?? words(reason) : reason ?? null);
 
 /**
@@ -67,7 +67,7 @@ export function explain(error) {
     case 'forbidden': return [`Missing scope ${scope}`, 'Add it to your token in admin.tokens, or sign in with another token.'];
     case 'forbidden_host': case 'forbidden_origin': return ['This address is not allowed', message];
     case 'role_not_enabled': return ['Not available on this node', `The node does not run the role ${role}.`];
-    case 'source_store_read_only': return ['This node has no runtime sources', 'Set source_store.type to persistent or redis, and restart it.'];
+    case 'source_store_read_only': return ['This node has no runtime sources', 'To create and edit sources in the console or through the API, add `source_store: {type: persistent}` to the configuration, and restart the node.'];
     case 'invalid_filter': return [`Invalid value for ${field}`, message];
     case 'redirects_deliveries': return ['This change of the sinks is ambiguous', message];
     case 'invalid_id': return ['Not a hook id', message];

@@ -5,6 +5,7 @@ import { change } from './api.js';
 import { h } from './dom.js';
 import { prose } from './format.js';
 import { startJobs } from './jobs.js';
+import { reloadConfiguration } from './reload.js';
 import { resendAll } from './resend.js';
 import { sourceRoute } from './views/sources.js';
 import { route } from './widgets.js';
@@ -32,7 +33,7 @@ const STEPS = [
   })],
   [/^reload$/, 'reload the configuration', () => ({
     label: 'Reload configuration', target: 'this node',
-    run: () => change('POST', 'v1/config/reload').then(({ changed }) => (changed.length > 0 ? 'Reloaded the configuration' : ['plain', 'The configuration has not changed'])),
+    run: () => reloadConfiguration().then((report) => report && (report.changed.length > 0 ? 'Reloaded the configuration' : ['plain', 'The configuration has not changed'])),
   })],
 ];
 

@@ -103,8 +103,8 @@ export async function startJobs(...requests) {
   return [tone, verdicts.map(([, title]) => title).join(', '), started.flatMap(skips).join(', ')];
 }
 
-/** Drops the result of a job that has ended, for a page that shows it with `jobs`. @param {import('./actions.js').Result | null} result */
-export const unlessEnded = (result) => (result === CONTINUES ? result : null);
+/** Drops the result of a job that has ended, if the user is still on the page that shows it with `jobs`. @param {Page} page */
+export const unlessShown = ({ signal }) => (/** @type {import('./actions.js').Result | null} */ result) => (result === CONTINUES || signal.aborted ? result : null);
 
 /** @param {Api.Replay} job @param {() => void} after */
 function controls(job, after) {
@@ -155,6 +155,6 @@ export function jobs(page, isAlsoShown, onChange) {
     return own.filter((job) => !isClosed(job)).map((job) => entry(job, view.refresh));
   }, 1000);
   // Most pages have no job, and their rows must not move.
-  view.element.replaceChildren();
+  view.redraw(null);
   return view;
 }

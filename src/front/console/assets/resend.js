@@ -1,6 +1,6 @@
 // Resending. The node decides what it means for each hook and sink: the console shows that plan, and has it confirmed.
 
-import { confirm, toast } from './actions.js';
+import { confirm, toast, warning } from './actions.js';
 import { change, submit } from './api.js';
 import { h, patch } from './dom.js';
 import { count, explain, number, prose } from './format.js';
@@ -12,9 +12,6 @@ import { resendWithoutPlan } from './resend-without-job.js';
 
 /** The reasons for leaving out a sink that are no failure. */
 const HARMLESS = ['already_sent', 'delivered', 'filtered'];
-
-/** @param {Child} text */
-const warning = (text) => h('p.notice.warn', {}, h('span', {}, text));
 
 /** @param {Api.ResendResult} plan */
 const isSent = ({ action }) => action !== 'none';

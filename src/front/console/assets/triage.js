@@ -1,9 +1,10 @@
 // The list that dead letters and quarantined hooks share: grouped by reason, with a selection and bulk actions.
 
 import { action, keepingTabOpen } from './actions.js';
-import { h, patch } from './dom.js';
+import { h } from './dom.js';
 import { count, number, prose } from './format.js';
-import { card, empty, eventLink, failure, region, table } from './widgets.js';
+import { rowSelection } from './selection.js';
+import { eventLink, failure, region, table } from './widgets.js';
 
 /** Rows that are loaded, and rows of a group that are shown before "Show all". */
 export const LOADED = 1000;
@@ -33,19 +34,17 @@ function summary(outcomes, success) {
  * @param {object} options
  * @param {string} options.noun
  * @param {() => Promise<{rows: Row[], more: boolean}>} options.load
+ * @param {(row: Row) => string} options.key identifies a row that has an id
  * @param {(row: Row) => string} options.reason
  * @param {(row: Row) => string | null} [options.response] the worker's response, which a group shows once if its rows share it
  * @param {[Child, (row: Row) => Child][]} options.columns
  * @param {(Bulk<Row> | ((rows: Row[]) => import('./actions.js').Action))[]} options.bulk a function builds one action for all selected rows
- * @param {import('./actions.js').Action | false} options.all the action while no row is selected
- * @param {[string, string]} options.nothing the title and the advice of the empty state
+ * @param {(rows: Row[]) => import('./actions.js').Action[]} options.all builds the actions while no row is selected
+ * @param {() => Child} options.nothing replaces an empty list
  */
-export function triage(page, { noun, load, reason, response, columns, bulk, all, nothing }) {
+export function triage(page, { noun, load, key, reason, response, columns, bulk, all, nothing }) {
   /** @type {{rows: Row[], more: boolean}} */
   let loaded = { rows: [], more: false };
-  /** A row's key is its content, so the selection survives a reload and never moves to another row. @type {Set<string>} */
-  const selected = new Set();
-  const key = (/** @type {Row} */ row) => JSON.stringify(row);
   const expanded = (page.kept.expanded ??= new Set());
   /** @type {{done: number, total: number, isStopped: boolean} | null} */
   let progress = null;
@@ -53,19 +52,10 @@ export function triage(page, { noun, load, reason, response, columns, bulk, all,
     loaded = await load();
     return content();
   });
-  const draw = () => patch(view.element, content());
-
-  /** @param {Row[]} rows @param {string} label */
-  function checkbox(rows, label) {
-    // An unreadable row has no id, and a request without one would select every row.
-    const keys = rows.filter((row) => row.id).map(key);
-    const checked = keys.length > 0 && keys.every((own) => selected.has(own));
-    const onchange = () => {
-      for (const own of keys) selected[checked ? 'delete' : 'add'](own);
-      draw();
-    };
-    return h('input', { type: 'checkbox', checked, onchange, disabled: keys.length === 0, 'aria-label': label });
-  }
+  const draw = () => view.redraw(content());
+  // An unreadable row has no id, and a request without one would select every row.
+  const selected = rowSelection(page, (/** @type {Row} */ row) => (row.id ? key(row) : null), draw);
+  const { checkbox } = selected;
 
   /** Stops at the first error, which leaves the remaining rows selected. @param {Row[]} rows @param {Bulk<Row>} bulk @returns {Promise<import('./actions.js').Result>} */
   async function run(rows, { each, success, style }) {
@@ -79,7 +69,7 @@ export function triage(page, { noun, load, reason, response, columns, bulk, all,
         draw();
         const outcome = await each(row);
         outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1);
-        selected.delete(key(row));
+        selected.remove(row);
         own.done++;
       }
     } finally {
@@ -90,7 +80,7 @@ export function triage(page, { noun, load, reason, response, columns, bulk, all,
   }
 
   function toolbar() {
-    const rows = loaded.rows.filter((row) => selected.has(key(row))).reverse();
+    const rows = loaded.rows.filter(selected.has).reverse();
     const own = progress;
     if (own) {
       return h('div.toolbar', {}, h('progress', { max: own.total, value: own.done, 'aria-label': 'Progress' }),
@@ -99,7 +89,7 @@ export function triage(page, { noun, load, reason, response, columns, bulk, all,
     const isEveryRow = rows.length === loaded.rows.length && !loaded.more;
     const total = `${loaded.more ? 'the newest ' : ''}${count(loaded.rows.length, noun)}`;
     return h('div.toolbar', {}, h('label', {}, checkbox(loaded.rows, 'Select all'), rows.length > 0 ? `${number(rows.length)} of ${total} selected` : total),
-      h('div.actions', {}, rows.length === 0 ? all && action(all) : bulk.map((own) => action(typeof own === 'function' ? own(rows) : {
+      h('div.actions', {}, rows.length === 0 ? all(loaded.rows).map(action) : bulk.map((own) => action(typeof own === 'function' ? own(rows) : {
         label: own.label, style: own.style, target: 'selected', question: [`${own.label} ${count(rows.length, noun)}?`, own.effect],
         run: () => (isEveryRow && own.asJob?.(rows)) || keepingTabOpen(() => run(rows, own)), after: view.refresh,
       }))));
@@ -112,19 +102,22 @@ export function triage(page, { noun, load, reason, response, columns, bulk, all,
       expanded[isOpen ? 'delete' : 'add'](title);
       draw();
     };
+    // Newer rows must not hide a row that the user has picked.
+    const isPartlySelected = !rows.every(selected.has);
+    const preview = rows.filter((row, at) => at < PREVIEW || (isPartlySelected && selected.has(row)));
     const responses = new Set(rows.map((row) => response?.(row) ?? null));
     /** @type {typeof columns} */
     const differing = responses.size > 1 ? [['Response', (row) => failure(null, response?.(row) ?? null)]] : [];
     return h('section.card.group.events', {},
       h('h2', {}, checkbox(rows, `Select all: ${title}`), h('span.wrap', {}, prose(title)), h('span.badge.plain', {}, number(rows.length))),
       responses.size === 1 && failure(null, [...responses][0]),
-      table(isOpen ? rows : rows.slice(0, PREVIEW), [['Event', (row) => h('span.pick', {}, h('label', {}, checkbox([row], `Select ${row.id}`)), eventLink(row))], ...columns, ...differing]),
+      table(isOpen ? rows : preview, [['Event', (row) => h('span.pick', {}, h('label', {}, checkbox([row], `Select ${row.id}`)), eventLink(row))], ...columns, ...differing]),
       rows.length > PREVIEW && h('button.more', { onclick, 'aria-expanded': String(isOpen) }, isOpen ? 'Show fewer' : `Show all ${number(rows.length)}`));
   }
 
   /** @returns {Child} */
   function content() {
-    if (loaded.rows.length === 0) return card(null, empty(...nothing));
+    if (loaded.rows.length === 0) return nothing();
     return [toolbar(), [...Map.groupBy(loaded.rows, reason)].sort(([, a], [, b]) => b.length - a.length).map(section)];
   }
   return view;

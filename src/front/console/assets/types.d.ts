@@ -15,6 +15,17 @@ interface Page {
   kept: Record<string, any>;
 }
 
+/** A change of the stream of live events. */
+interface LiveUpdate {
+  isLive: boolean;
+  /** Oldest first. */
+  events: Api.TailEvent[];
+  /** The time before these events in which others may have been lost. */
+  gap?: Period;
+  /** The reason that the stream cannot be opened. */
+  error?: unknown;
+}
+
 /** A range of Unix milliseconds, without its end. */
 interface Period { from: number; to: number }
 /** The description of a chart over time. */

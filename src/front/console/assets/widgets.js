@@ -1,15 +1,15 @@
 // The parts that views are built from.
 
 import { toast } from './actions.js';
-import { ApiError, search, sleep } from './api.js';
+import { ApiError, nodeNow, search, sleep } from './api.js';
 import { h, patch } from './dom.js';
 import { eventId, explain, prose, words } from './format.js';
 import { clock, offset, presets, toInstants, toLocal, toShort } from './zone.js';
 
 const TONES = {
   good: ['ok', 'ready', 'running', 'accepted', 'delivered', 'done', 'live', 'latest'],
-  warn: ['skipped', 'paused', 'unpolled', 'scheduled', 'retrying', 'failed', 'quarantined', 'quarantine', 'draining', 'starting', 'dropped', 'interrupted', 'half_open', 'rejecting', 'silent', 'matching_none', 'stalled', 'impaired', 'unready', 'stopped'],
-  bad: ['failing', 'dead', 'purged', 'evicted', 'expired', 'down', 'rejected', 'unavailable', 'unreachable', 'open', 'accepting_none', 'late', 'missing'],
+  warn: ['skipped', 'paused', 'unpolled', 'scheduled', 'retrying', 'failed', 'quarantined', 'quarantine', 'draining', 'starting', 'dropped', 'gap', 'interrupted', 'half_open', 'rejecting', 'silent', 'matching_none', 'stalled', 'impaired', 'unready', 'stopped'],
+  bad: ['failing', 'dead', 'error', 'denied', 'purged', 'evicted', 'expired', 'down', 'rejected', 'unavailable', 'unreachable', 'open', 'accepting_none', 'late', 'missing'],
 };
 
 /** Whether the node has a tenant other than the default one. Otherwise no view mentions tenants. */
@@ -94,11 +94,28 @@ export const empty = (title, advice) => h('div.empty', {}, h('strong', {}, title
 /** @param {string} tone @param {string} title @param {Child} text @param {Child} [link] */
 export const notice = (tone, title, text, link) => h(`div.notice.${tone}`, {}, h('div', {}, h('strong', {}, prose(title)), h('p', {}, prose(text))), link);
 
-/** Shows an error. A missing scope, role or hook is a state, not a failure. @param {unknown} error */
-export function problem(error) {
+/** A missing scope, role or hook is a state, not a failure. @param {unknown} error */
+const isState = (error) => error instanceof ApiError && [403, 404, 409, 410].includes(error.status);
+
+/** Shows an error. @param {unknown} error @param {Child} [remark] */
+export function problem(error, remark) {
   const [title, advice] = explain(error);
-  if (error instanceof ApiError && [403, 404, 409, 410].includes(error.status)) return card(null, empty(title, advice));
-  return h('div.notice.bad', { role: 'alert' }, h('div', {}, h('strong', {}, title), h('p', {}, prose(advice))));
+  if (isState(error)) return card(null, empty(title, advice));
+  return h('div.notice.bad', { role: 'alert' }, h('div', {}, h('strong', {}, title), h('p', {}, prose(advice)), remark && h('p', {}, remark)));
+}
+
+/**
+ * Stands in for a list without rows. It reports that there are none only if the list was read completely, and without filters.
+ * @param {string} noun in the plural
+ * @param {object} causes
+ * @param {Child} causes.advice describes the rows that the list would have
+ * @param {Pick<Filters, 'labels' | 'cleared'>} [causes.filters]
+ * @param {Child} [causes.unread] describes the part that was not read, if there is one
+ */
+export function noRows(noun, { advice, filters: applied, unread }) {
+  const narrowed = applied && applied.labels.length > 0 && [`The filters are ${applied.labels.join(', ')}. `, h('a', { href: applied.cleared }, 'Clear the filters'), '. '];
+  if (unread) return card(null, empty(`No ${noun} found, but the result is incomplete`, [unread, ' ', narrowed]));
+  return card(null, empty(narrowed ? `No ${noun} match the filters` : `No ${noun}`, [narrowed, advice]));
 }
 
 /** An error, and the start of the worker's response. @param {string | null} error @param {string | null} response */
@@ -124,8 +141,17 @@ export function table(rows, columns, isMarked) {
 export const RANGE = [['since', 'Since', '2h, 14:30, date'], ['until', 'Until', 'now']];
 
 /**
+ * @typedef {object} Filters
+ * @property {HTMLElement} toggle
+ * @property {Child} element
+ * @property {string[]} labels the name and the value of each filter that is set
+ * @property {string} cleared the address of the view without them
+ */
+
+/**
  * A folded form whose values are the query of the view's address, and a link for each value that removes it.
  * @param {string} view @param {Page} page @param {Field[]} fields @param {Query} [kept] the part of the query that has no field
+ * @returns {Filters}
  */
 export function filters(view, { query }, fields, kept = {}) {
   /** Opens the view with the form's values. @param {Record<string, string>} [range] replaces its times */
@@ -153,13 +179,14 @@ export function filters(view, { query }, fields, kept = {}) {
   const toggle = h('button.fold', { onclick, 'aria-expanded': 'false' }, 'Filters');
   const active = fields.filter(([name]) => query[name]);
   const values = Object.fromEntries(active.map(([name]) => [name, query[name]]));
-  const chips = active.map(([name, label]) => h('a.chip', { href: route(view, { ...kept, ...values, [name]: null }), title: 'Remove this filter' }, h('span.wrap', {}, `${label}: ${toShort(name, query[name])}`)));
-  return { toggle, element: [chips.length > 0 && h('div.chips', {}, chips), form] };
+  const labels = active.map(([name, label]) => `${label}: ${toShort(name, query[name])}`);
+  const chips = active.map(([name], at) => h('a.chip', { href: route(view, { ...kept, ...values, [name]: null }), title: 'Remove this filter' }, h('span.wrap', {}, labels[at])));
+  return { toggle, element: [chips.length > 0 && h('div.chips', {}, chips), form], labels, cleared: route(view, kept) };
 }
 
 /**
  * A view's heading, with the button that unfolds its filters.
- * @param {string} title @param {Child} summary @param {ReturnType<typeof filters>} folded @param {Child[]} actions
+ * @param {string} title @param {Child} summary @param {Filters} folded @param {Child[]} actions
  */
 export const filteredHeading = (title, summary, folded, ...actions) => [heading(title, summary, folded.toggle, actions), folded.element];
 
@@ -175,28 +202,45 @@ export function go(hash) {
 /** Shows the result of `loading` as it is. A region would copy it, and lose the state of its fields. @param {Promise<HTMLElement>} loading */
 export function once(loading) {
   const element = h('div.stack', {}, h('p.muted', {}, 'Loading…'));
-  loading.catch(problem).then((content) => element.replaceChildren(content));
+  loading.catch((error) => problem(error)).then((content) => element.replaceChildren(content));
   return element;
 }
 
 /**
  * A region that shows the result of `load`, or its error. With `everyMs` it reloads while its tab is visible.
+ *
+ * If a refresh fails, a list keeps its rows below the error. A region that reloads by itself shows the present state, and keeps nothing.
  * @param {Page} page @param {() => Promise<Child>} load @param {number} [everyMs]
  */
 export function region({ signal }, load, everyMs) {
-  const element = h('div.stack', {}, h('p.muted', {}, 'Loading…'));
-  let latest = 0;
-  const refresh = async () => {
-    const own = ++latest;
-    const content = await load().catch(problem);
-    if (own === latest) patch(element, content);
-  };
+  const [failed, content] = [h('div.stack'), h('div.stack', {}, h('p.muted', {}, 'Loading…'))];
+  /** The time of the content that an error may leave in place. @type {number | null} */
+  let loadedAt = null;
+  const update = () => load().then((loaded) => {
+    loadedAt = everyMs ? null : nodeNow();
+    patch(failed);
+    patch(content, loaded);
+  }, (error) => {
+    if (isState(error)) loadedAt = null;
+    if (loadedAt === null) patch(content);
+    patch(failed, problem(error, loadedAt !== null && ['The page still shows the result of ', time(loadedAt), '.']));
+  });
+
+  // A search can be costly, so the refreshes that are requested during a load share the next one.
+  let running = update();
+  /** @type {Promise<void> | null} */
+  let next = null;
+  const refresh = () => (next ??= running.then(() => {
+    next = null;
+    return signal.aborted ? undefined : (running = update());
+  }));
+
   (async () => {
-    await refresh();
+    await running;
     while (everyMs && !signal.aborted) {
       await sleep(everyMs, signal);
-      if (!signal.aborted && !document.hidden) await refresh();
+      if (!document.hidden) await refresh();
     }
   })();
-  return { element, refresh };
+  return { element: h('div.stack.region', {}, failed, content), refresh, redraw: (/** @type {Child} */ drawn) => patch(content, drawn) };
 }

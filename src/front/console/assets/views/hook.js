@@ -1,10 +1,11 @@
 // One hook: its outcome, its request, its body, and the timeline of its deliveries.
 
 import { action } from '../actions.js';
-import { get, send, tail } from '../api.js';
+import { get, send } from '../api.js';
 import { body, decoded, download, formOf, wholeText } from '../body.js';
 import { h, patch } from '../dom.js';
 import { eraseHooks } from '../erase.js';
+import { followEvents } from '../events.js';
 import { CAUSES, bytes, eventId, explain, words } from '../format.js';
 import { startJobs } from '../jobs.js';
 import { resendHook } from '../resend.js';
@@ -184,15 +185,13 @@ export function hook(page, isDirect) {
     isStale = true;
     view.refresh();
   };
-  /** Follows the hook's live events. Without a free stream, the page shows only the stored state. @param {Hook} own */
-  const follow = async ({ id, source_id }) => {
-    for await (const batch of await tail({ source_id }, page.signal).catch(() => [])) {
-      const own = batch.filter((event) => event.id === id);
-      events.push(...own);
-      events.splice(0, events.length - MAX_EVENTS);
-      if (own.length) refresh();
-    }
-  };
+  /** Without history, the live events are the only record of a delivery that has ended. @param {Hook} own */
+  const follow = ({ id }) => followEvents(page, (update) => {
+    const own = update.events.filter((event) => event.id === id);
+    events.push(...own);
+    events.splice(0, events.length - MAX_EVENTS);
+    if (own.length > 0 || update.gap) refresh();
+  });
   const read = () => get(`v1/hooks/${encodeURIComponent(page.id)}`, { with_source_id: 'true' });
   /** @type {Promise<Hook>} */
   const first = read().then((/** @type {Hook} */ own) => {
@@ -202,7 +201,9 @@ export function hook(page, isDirect) {
     });
     content.append(shownBody, h('div.stack', {}, results, details, headers, localCommand(own)));
     if (own.location !== 'history') sent(own).then((element) => element && results.append(element));
-    follow(own);
+    if (!own.history) follow(own);
+    // The user may have resent or erased the hook in another tab or a terminal.
+    addEventListener('focus', refresh, { signal: page.signal });
     return own;
   }, async (error) => {
     const search = error.status === 404 && await otherSearch(page.id);

@@ -2,13 +2,14 @@
 
 import { action } from '../actions.js';
 import { get, sleep } from '../api.js';
-import { h, patch } from '../dom.js';
+import { h } from '../dom.js';
 import { eraseHooks, eraseMatches } from '../erase.js';
 import { bytes, explain, number, shortError } from '../format.js';
-import { isLive, jobs, unlessEnded } from '../jobs.js';
+import { isLive, jobs, unlessShown } from '../jobs.js';
 import { resendAll } from '../resend.js';
+import { rowSelection } from '../selection.js';
 import { rangeOf } from '../triage.js';
-import { RANGE, anyId, badge, card, empty, eventLink, filterOf, filteredHeading, filters, notice, once, origin, region, route, table, time } from '../widgets.js';
+import { RANGE, anyId, badge, card, eventLink, filterOf, filteredHeading, filters, noRows, notice, once, origin, region, route, table, time } from '../widgets.js';
 import { PAYLOAD, deliveries } from './deliveries.js';
 import { hook } from './hook.js';
 import { sourceRoute } from './sources.js';
@@ -55,7 +56,7 @@ async function load({ query, signal }, selection) {
   /** @type {FoundHooks} */
   const all = { hooks: [], unreadable: [], next_cursor: query.cursor, oldest_at: null };
   for (let requests = 0; requests < PAGE_REQUESTS && !signal.aborted; requests++) {
-    const { hooks, unreadable, missing, fleet, discarding_sources, next_cursor, oldest_at, scanned_bytes, undecided, warnings } = await get('v1/history', { ...selection, cursor: all.next_cursor, limit: PAGE_ROWS - all.hooks.length });
+    const { hooks, unreadable, missing, fleet, discarding_sources, next_cursor, oldest_at, scanned_bytes, undecided, warnings } = await get('v1/history', { ...selection, cursor: all.next_cursor, limit: PAGE_ROWS - all.hooks.length }, signal);
     all.hooks.push(...hooks);
     all.unreadable.push(...unreadable);
     all.warnings = [...new Set([...all.warnings ?? [], ...warnings ?? []])];
@@ -67,7 +68,7 @@ async function load({ query, signal }, selection) {
   return all;
 }
 
-/** @typedef {{selection: Query, found: FoundHooks, remark?: Child}} SearchResult */
+/** `unread` describes a part of the search that has not run. @typedef {{selection: Query, found: FoundHooks, remark?: Child, unread?: Child}} SearchResult */
 
 /**
  * Searches for the text of the search box: as an event type, then as an id, and then in the bodies.
@@ -82,18 +83,24 @@ async function lookUp(page, filter, values) {
   const found = values && await load(page, selection);
   if (found?.hooks.length) return { selection, found, remark: [isType ? 'Found by event type. ' : 'Found by id. ', offer] };
 
+  // The user is looking for one hook, and the filters may be left over from another search.
+  const isFiltered = Object.keys(filter).length > 0;
+  const hidden = found && isFiltered && !isType ? await load(page, { key: q }) : null;
+  if (hidden?.hooks.length) return { selection: { key: q }, found: hidden, remark: notice('warn', 'The filters hide this id', 'These hooks have it, and are shown without the filters.') };
+
   // History lacks the hooks of a peer that is gone.
   const inherited = found?.fleet?.inherited.length ? await load(page, { ...selection, inherited_only: 'true' }) : null;
   if (inherited?.hooks.length) return { selection, found: { ...inherited, next_cursor: null }, remark: ['Found in the archive of a node that is gone. ', offer] };
 
   const none = found ?? { hooks: [], unreadable: [], next_cursor: null, oldest_at: null };
-  if (Object.keys(filter).length === 0 && await openListed(page, q)) return { selection, found: none };
-  try {
-    const rest = found?.next_cursor && ['The ids of older hooks were not searched. ', h('a', { href: route('hooks', { ...selection, cursor: found.next_cursor }) }, 'Search them')];
-    return { selection: inBodies, found: await load(page, inBodies), remark: rest };
-  } catch (error) {
-    return { selection, found: none, remark: notice('warn', 'Only ids were searched, not the bodies', explain(error).join('. ')) };
-  }
+  if (!isFiltered && await openListed(page, q)) return { selection, found: none };
+
+  const older = found?.next_cursor && ['The ids of older hooks were not searched. ', h('a', { href: route('hooks', { ...selection, cursor: found.next_cursor }) }, 'Search them')];
+  const unread = found ? older : 'History is off, so the ids of finished hooks were not searched.';
+  return load(page, inBodies).then((own) => ({ selection: inBodies, found: own, unread }), (error) => {
+    if (!found || error.status !== 403) throw error;
+    return { selection, found, unread: `Only ids were searched, not the bodies. ${explain(error).join('. ')}` };
+  });
 }
 
 /** Returns the hook's outcome. In a search by sink, it is that of the sink's last delivery. @param {Api.HistoryEntry} entry @param {Query} selection */
@@ -114,17 +121,8 @@ function outcomeCell(entry, selection) {
  * @param {Page} page @param {() => void} draw @param {() => void} onStart called when a resend has started
  */
 function listing(page, draw, onStart) {
-  /** @type {Set<string>} */
-  const selected = (page.kept.selected ??= new Set());
-  /** @param {Api.HistoryEntry[]} rows @param {string} label */
-  const checkbox = (rows, label) => {
-    const checked = rows.every(({ id }) => selected.has(id));
-    const onchange = () => {
-      for (const { id } of rows) selected[checked ? 'delete' : 'add'](id);
-      draw();
-    };
-    return h('input', { type: 'checkbox', checked, onchange, 'aria-label': label });
-  };
+  const selected = rowSelection(page, (/** @type {Api.HistoryEntry} */ row) => row.id, draw);
+  const { checkbox } = selected;
   /** @param {Query} selection @param {Api.HistoryEntry[]} chosen */
   const resend = async (selection, chosen) => {
     const only = chosen.length > 0 && { ids: chosen.map(({ id }) => id), ...rangeOf(chosen.map((own) => own.received_at)) };
@@ -134,7 +132,7 @@ function listing(page, draw, onStart) {
       selected.clear();
       onStart();
     }
-    return unlessEnded(result);
+    return unlessShown(page)(result);
   };
   /** @param {Query} selection @param {Api.HistoryEntry[]} chosen */
   const eraseAction = (selection, chosen) => {
@@ -147,20 +145,22 @@ function listing(page, draw, onStart) {
     return Object.keys(selection).length > 0 && action({ label: 'Erase all matches', target: 'hooks', run: () => eraseMatches(page, selection, onBegun) });
   };
 
+  /** @type {[string, (row: Api.HistoryEntry) => Child]} */
+  const eventColumn = ['Event', (row) => h('span.pick', {}, h('label', {}, checkbox([row], `Select ${row.id}`)), eventLink(row))];
+  /** @type {(typeof eventColumn)[]} */
+  const otherColumns = [['Received', (row) => time(row.received_at)], ['Source', origin], ['Id', anyId]];
+
   return (/** @type {SearchResult} */ { selection, found: { hooks: rows, next_cursor } }) => {
-    const chosen = rows.filter(({ id }) => selected.has(id));
+    const chosen = selected.rows();
+    // Their outcomes are no longer known, so they are listed without them.
+    const displaced = chosen.filter(({ id }) => !rows.some((row) => row.id === id));
     const total = `${number(rows.length)}${next_cursor && rows.length >= PAGE_ROWS ? '+' : ''} ${rows.length === 1 ? 'hook' : 'hooks'}${selection.text ? ' with this text' : ''}`;
     return [
       h('div.toolbar', {}, h('label', {}, checkbox(rows, 'Select all on this page'), chosen.length > 0 ? `${chosen.length} selected` : total),
         h('div.actions', {}, action({ label: chosen.length > 0 ? 'Resend selected' : 'Resend all matches', target: 'hooks', run: () => resend(selection, chosen) }),
           eraseAction(selection, chosen))),
-      h('section.card.events.recent', {}, table(rows, [
-        ['Event', (row) => h('span.pick', {}, h('label', {}, checkbox([row], `Select ${row.id}`)), eventLink(row))],
-        ['Outcome', (row) => outcomeCell(row, selection)],
-        ['Received', (row) => time(row.received_at)],
-        ['Source', origin],
-        ['Id', anyId],
-      ]))];
+      displaced.length > 0 && h('section.card.events', {}, h('h2', {}, 'Selected, but no longer on this page'), table(displaced, [eventColumn, ...otherColumns])),
+      h('section.card.events.recent', {}, table(rows, [eventColumn, ['Outcome', (row) => outcomeCell(row, selection)], ...otherColumns]))];
   };
 }
 
@@ -184,16 +184,20 @@ function otherNodes({ fleet }, { filter, text }) {
     inherited.length > 0 && `For those of ${inherited.join(', ')}, search for an id or a text, or run ankusa ctl search.`]);
 }
 
-/** Explains a page without hooks. @param {FoundHooks} found @param {Query} selection @param {boolean} isFirst */
-function nothing({ next_cursor, unreadable, missing }, selection, isFirst) {
-  if (next_cursor) return empty('No match yet', 'The search has not reached the oldest hook. Continue it, or narrow the time range.');
-  if (unreadable.length > 0) return empty('No match among the readable hooks', null);
-  if (missing?.length) return empty('No match among the hooks that the node still has', null);
-  if (!isFirst) return empty('No older hooks', null);
-  const { source_id, key } = selection;
-  return empty(Object.keys(selection).length > 0 ? 'No hooks match' : 'No hooks yet', [
-    'Rejected, quarantined and discarded hooks are not listed. Check the ', h('a', { href: source_id ? sourceRoute(String(source_id)) : route('sources') }, "source's rejected requests"),
-    ' and the ', h('a', { href: route('quarantine', { source_id, key }) }, 'quarantine'), '.']);
+/** Explains a page without hooks. @param {SearchResult} result @param {import('../widgets.js').Filters} folded @param {boolean} isFirst */
+function nothing({ selection: { source_id, key, text }, found: { next_cursor, unreadable, missing, undecided }, unread }, folded, isFirst) {
+  const omissions = [
+    next_cursor && 'The search has not reached the oldest hook. Continue it, or narrow the time range. ',
+    (unreadable.length > 0 || undecided) && 'Some hooks could not be read or tested. ',
+    missing?.some((gap) => !gap.retained_since) && 'The node no longer has some hooks. ',
+    unread,
+  ].filter(Boolean);
+  return noRows(`${isFirst ? '' : 'older '}hooks${key || text ? ' with this text' : ''}`, {
+    filters: folded,
+    unread: omissions.length > 0 && omissions,
+    advice: ['Rejected, quarantined and discarded hooks are not listed. Check the ', h('a', { href: source_id ? sourceRoute(String(source_id)) : route('sources') }, "source's rejected requests"),
+      ' and the ', h('a', { href: route('quarantine', { source_id, key }) }, 'quarantine'), '.'],
+  });
 }
 
 /** Lists what a search did not cover. @param {SearchResult} result */
@@ -232,6 +236,7 @@ function recent(page, values) {
   const fields = [...historyFields(values), ...PAYLOAD];
   const { q, cursor } = page.query;
   const selection = filterOf(page, [...fields, ['key'], ['text']]);
+  const folded = filters('hooks', page, fields, filterOf(page, [['q'], ['key'], ['text']]));
   // Back shows the same rows, with their current outcomes. Newer hooks would push them down.
   let until = !cursor && !selection.key ? page.kept.newest : undefined;
   const list = async () => {
@@ -252,19 +257,19 @@ function recent(page, values) {
     progress.refresh();
     for (const waitMs of FOLLOW_UP_MS) {
       await sleep(waitMs, page.signal);
-      // New hooks could push selected rows off the page.
+      // New hooks would move the rows that the user is selecting.
       if (page.signal.aborted || page.kept.selected?.size) return;
       await view.refresh();
       if (!result.found.hooks.some(({ outcome }) => outcome === 'pending' || outcome === 'retrying')) return;
     }
   };
-  const rows = listing(page, () => patch(view.element, content()), followUp);
+  const rows = listing(page, () => view.redraw(content()), followUp);
   /** @returns {Child} */
   function content() {
-    const { found, remark } = result;
-    return [remark && h('div.muted', {}, remark), limits(result), found.hooks.length > 0 ? rows(result) : card(null, nothing(found, result.selection, !cursor)), pager(result, !cursor)];
+    const { found, remark, unread } = result;
+    const shown = found.hooks.length > 0 ? [unread && h('div.muted', {}, unread), rows(result)] : nothing(result, folded, !cursor);
+    return [remark && h('div.muted', {}, remark), limits(result), shown, pager(result, !cursor)];
   }
-  const folded = filters('hooks', page, fields, filterOf(page, [['q'], ['key'], ['text']]));
   return h('div.stack', {}, filteredHeading('Hooks', null, folded, h('button', { onclick: view.refresh }, 'Refresh')), progress.element, view.element);
 }
 

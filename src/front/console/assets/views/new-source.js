@@ -1,8 +1,10 @@
 // Adds a provider: shows the source that `ankusa init` writes for it, and the command that puts it into the node's file.
 
 import { action } from '../actions.js';
-import { ApiError, change, get, getConfig } from '../api.js';
+import { ApiError, get, getConfig } from '../api.js';
 import { h, patch } from '../dom.js';
+import { explain } from '../format.js';
+import { reloadConfiguration } from '../reload.js';
 import { card, copyButton, heading, notice, once, problem, route, shellWord } from '../widgets.js';
 import { workbench } from './source.js';
 
@@ -19,7 +21,7 @@ function steps({ provider, id, worker }, file, { text, instructions, egress }) {
   const line = (/** @type {string[]} */ ...words) => ['ankusa', ...words, ...config].map(shellWord).join(' ');
   const add = line('init', '--add', '--provider', id && id !== provider ? `${id}=${provider}` : provider, ...worker ? ['--worker', worker] : []);
   const reload = action({ label: 'Reload', target: 'the configuration', run: async () => {
-    await change('POST', 'v1/config/reload');
+    if (!await reloadConfiguration()) return null;
     const { sources } = await getConfig();
     const loaded = Object.keys(sources).find((own) => own.replace(RANDOM_SUFFIX, '') === (id || provider));
     return loaded ? `The source ${loaded} is loaded` : ['warn', `The file has no source ${id || provider}`, 'Run the command first.'];
@@ -73,16 +75,23 @@ function providerForm(providers, file, needsWorker) {
 }
 
 /** @param {Page} page */
-export function newSource({ query }) {
+export function newSource({ query, kept }) {
+  const noStore = new ApiError(409, { error: 'source_store_read_only' });
   const config = getConfig().catch(() => null);
   if (query.new === 'runtime') {
-    const opened = config.then((own) => (own?.source_store.type === 'static' ? Promise.reject(new ApiError(409, { error: 'source_store_read_only' })) : workbench(null)));
+    const opened = config.then((own) => (own?.source_store.type === 'static' ? Promise.reject(noStore) : workbench(null)));
     return [heading('New runtime source', 'It accepts hooks as soon as it is created. Its id is TENANT.NAME.'), once(opened)];
   }
 
-  const runtime = h('span');
-  config.then((own) => own?.source_store.type !== 'static' && runtime.append(h('a', { href: route('sources', { new: 'runtime' }) }, 'Create a runtime source instead →')));
-  const hasWorker = get('v1/sinks').then((/** @type {{sinks: Api.SinkStatus[]}} */ { sinks }) => sinks.some(({ type }) => type === 'http'), () => true);
-  const form = get('v1/providers').then(async ({ providers, file }) => providerForm(providers, file, await hasWorker));
-  return [heading('New source', 'A source receives the hooks of one provider.', runtime), once(form)];
+  const [runtime, storeAdvice] = [h('span'), h('div.stack')];
+  config.then((own) => (own?.source_store.type === 'static' ? patch(storeAdvice, notice('plain', ...explain(noStore)))
+    : patch(runtime, h('a', { href: route('sources', { new: 'runtime' }) }, 'Create a runtime source instead →'))));
+
+  // The steps link to other views, and Back returns to the filled form.
+  const load = async () => {
+    const hasWorker = get('v1/sinks').then(({ sinks }) => sinks.some(({ type }) => type === 'http'), () => true);
+    const { providers, file } = await get('v1/providers');
+    return (kept.form ??= providerForm(providers, file, await hasWorker));
+  };
+  return [heading('New source', 'A source receives the hooks of one provider.', runtime), once(load()), storeAdvice];
 }

@@ -6,6 +6,7 @@ import { h } from '../dom.js';
 import { bytes, count, duration, explain, number, prose, words } from '../format.js';
 import { incidentEntry } from '../incident.js';
 import { badge, card, heading, notice, region, route, stat, table, time } from '../widgets.js';
+import { waitingRoute } from './deliveries.js';
 
 const UNKNOWN = 'Not available';
 const NODES_SHOWN = 10;
@@ -80,7 +81,7 @@ function unfinished(queue) {
   if (!queue) return [stat('Waiting', '–', UNKNOWN), stat('Failed', '–', UNKNOWN)];
   const { pending, scheduled, inflight, dead } = queue.queue;
   return [
-    stat('Waiting', count(pending + scheduled + inflight, 'delivery', 'deliveries'), h('a', { href: route('hooks/unfinished') }, `${number(scheduled)} for a retry`)),
+    stat('Waiting', count(pending + scheduled + inflight, 'delivery', 'deliveries'), h('a', { href: waitingRoute({}) }, `${number(scheduled)} of them for a retry`)),
     stat('Failed', count(dead, 'dead letter'), h('a', { href: route('dead-letters') }, 'No longer retried'))];
 }
 
@@ -164,7 +165,8 @@ export function overview(page, isDirect) {
       week && h('div.actions.periods', { role: 'group', 'aria-label': 'Period of the charts' },
         hours?.some((own) => own.partial) && h('span.muted', {}, 'The shaded hours may lack hooks: they precede an upgrade, a crash or a restore, history was off, or the clock was wrong.'),
         PERIODS.map(([name, own]) => h('button', { 'aria-pressed': String(own === period), onclick: () => choose(own) }, name))),
-      h('div.grid.wide.charts', {}, hours ? counts(hours) : rates(intervals)),
+      // Empty charts would read as a time without hooks.
+      (hours || traffic) && h('div.grid.wide.charts', {}, hours ? counts(hours) : rates(intervals)),
       h('div.grid.figures', {}, isDirect ? stat('In flight', number(intervals.at(-1)?.backlog), 'Hooks whose providers wait for the response') : unfinished(queue),
         disk(metrics, queue), backupAge(backup)),
     ];

@@ -3,9 +3,9 @@
 import { change, get } from '../api.js';
 import { h, patch } from '../dom.js';
 import { words } from '../format.js';
-import { isLive, jobs, settled, startJobs, unlessEnded } from '../jobs.js';
+import { isLive, jobs, settled, startJobs, unlessShown } from '../jobs.js';
 import { LOADED, rangeOf, triage } from '../triage.js';
-import { RANGE, anyId, filterOf, filteredHeading, filters, notice, origin, route, time } from '../widgets.js';
+import { RANGE, anyId, filterOf, filteredHeading, filters, noRows, notice, origin, route, time } from '../widgets.js';
 import { described } from '../zone.js';
 
 /** @type {Parameters<typeof filters>[2]} */
@@ -29,7 +29,7 @@ const sender = ({ forwarded_for, user_agent }) => h('span', { title: 'From the h
 
 /** @param {Page} page @param {boolean} isDirect */
 export function quarantine(page, isDirect) {
-  const filter = filterOf(page, FIELDS);
+  const [filter, folded] = [filterOf(page, FIELDS), filters('quarantine', page, FIELDS)];
   const [text, partial] = [described(filter), h('div.stack')];
   /** @type {import('../triage.js').Bulk<Api.QuarantineEntry>[]} */
   const releases = [
@@ -46,20 +46,21 @@ export function quarantine(page, isDirect) {
         h('a', { href: route('quarantine', { ...filter, until: stopped_at }) }, 'Search older hooks →')));
       return { rows: entries, more: entries.length === LOADED };
     },
+    key: (row) => row.id,
     reason: (row) => (row.message ?? words(row.reason)).replace(/^./, (first) => first.toUpperCase()),
     columns: [['Received', (row) => time(row.received_at)], ['Source', origin], ['Sender', sender], ['Id', anyId]],
     bulk: [{ label: 'Delete', effect: 'This is permanent. Their providers received a 202 and will not send them again.', style: 'danger', success: 'deleted',
       each: async ({ id, received_at: at }) => ((await change('DELETE', 'v1/quarantine', { id, since: at, until: at })).deleted ? 'deleted' : 'not found') },
     ...(isDirect ? [] : releases)],
     // A job cannot select by event id.
-    all: !isDirect && !filter.key && {
-      label: 'Release all', target: 'matching hooks', style: 'primary', run: () => startJobs({ kind: 'quarantine', ...filter }).then(unlessEnded), after: () => progress.refresh(),
+    all: () => (isDirect || filter.key ? [] : [{
+      label: 'Release all', target: 'matching hooks', style: 'primary', run: () => startJobs({ kind: 'quarantine', ...filter }).then(unlessShown(page)), after: () => progress.refresh(),
       question: [text ? `Release all hooks with ${text}?` : 'Release all quarantined hooks?', EFFECT],
-    },
-    nothing: text ? ['No quarantined hooks match', 'Change or clear the filters.']
-      : ['The quarantine is empty', 'A hook that fails verification appears here if its source has on_verify_failure: quarantine.'],
+    }]),
+    nothing: () => noRows('quarantined hooks', { filters: folded, unread: partial.hasChildNodes() && 'The search has not reached the oldest hook.',
+      advice: 'A hook that fails verification appears here if its source has on_verify_failure: quarantine.' }),
   });
   const progress = jobs(page, (job) => job.kind === 'quarantine' && isLive(job) && (!job.filter.id || job.state === 'paused' || job.waiting !== null), view.refresh);
   const summary = isDirect ? 'Hooks that failed verification. A node in direct mode cannot release them.' : "Hooks that failed verification. Correct the source's secret, then release them.";
-  return [filteredHeading('Quarantine', summary, filters('quarantine', page, FIELDS), h('button', { onclick: view.refresh }, 'Refresh')), partial, progress.element, view.element];
+  return [filteredHeading('Quarantine', summary, folded, h('button', { onclick: view.refresh }, 'Refresh')), partial, progress.element, view.element];
 }

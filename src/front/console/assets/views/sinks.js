@@ -6,7 +6,8 @@ import { destinations } from '../destinations.js';
 import { h } from '../dom.js';
 import { count, duration, number, shortError, words } from '../format.js';
 import { resendAll } from '../resend.js';
-import { badge, card, empty, filterOf, filteredHeading, filters, region, route, table, time } from '../widgets.js';
+import { badge, card, filterOf, filteredHeading, filters, noRows, region, route, table, time } from '../widgets.js';
+import { waitingRoute } from './deliveries.js';
 
 const SHOWN = 200;
 const LASTING_MS = 10_000;
@@ -59,9 +60,9 @@ function sinkTable(page, rows, isDirect, isMarked, after) {
       Boolean(own.reduced_concurrency) && h('div.muted', {}, `concurrency reduced to ${own.reduced_concurrency}`)]],
     ['Success', success],
     ['Latency', ({ recent }) => (recent ? [h('div.id', {}, duration(recent.p50_ms)), h('div.muted.id', {}, `p95 ${duration(recent.p95_ms)}`)] : '–')],
-    ['Waiting', ({ backlog, source_id, sink }) => (backlog ? h('a', { href: route('hooks/unfinished', { source_id, sink }) }, number(backlog)) : number(backlog))],
+    ['Waiting', ({ backlog, source_id, sink }) => (backlog ? h('a', { href: waitingRoute({ source_id, sink }) }, number(backlog)) : number(backlog))],
     ['Oldest', (own) => h('span.id', {}, duration(own.oldest_age_ms))],
-    ['Dead', ({ dead, source_id }) => (dead ? h('a', { href: route('dead-letters', { source_id }), 'aria-label': count(dead, 'dead letter') }, number(dead)) : number(dead))],
+    ['Dead', ({ dead, source_id, sink }) => (dead ? h('a', { href: route('dead-letters', { source_id, sink }), 'aria-label': count(dead, 'dead letter') }, number(dead)) : number(dead))],
     ['Last error', ({ last_error, last_error_at, last_response }) => last_error && [h('div.clipped', { title: last_error }, shortError(last_error)),
       h('div.clipped.muted', { title: last_response }, time(last_error_at), last_response && ` · ${last_response}`)]],
     ...buttons,
@@ -70,16 +71,17 @@ function sinkTable(page, rows, isDirect, isMarked, after) {
 
 /** `review` in the address is a kind of attention item. Its sinks are marked. @param {Page} page @param {boolean} isDirect */
 export function sinks(page, isDirect) {
+  const folded = filters('sinks', page, FIELDS);
   const isMarked = (/** @type {Api.SinkStatus} */ own) => own.attention.includes(page.query.review);
   /** @type {ReturnType<typeof region>} */
   const view = region(page, async () => {
     const [report, shared] = await Promise.all([get('v1/sinks', filterOf(page, FIELDS)), destinations(isDirect, () => view.refresh())]);
     const all = worstFirst(report.sinks);
-    if (all.length === 0) return [shared, card(null, empty('No sinks', 'Add a source with a sink, or change the filters.'))];
+    if (all.length === 0) return [shared, noRows('sinks', { filters: folded, advice: 'Each source lists the sinks that get its hooks.' })];
     // Once, after the rows are drawn. Back restores the user's own position.
     page.kept.scrolled ??= setTimeout(() => view.element.querySelector('[aria-current]')?.scrollIntoView({ block: 'nearest' }));
     return [shared, card(null, sinkTable(page, all.slice(0, SHOWN), isDirect, isMarked, view.refresh)),
       all.length > SHOWN && h('p.muted', {}, `Showing the worst ${SHOWN} of ${number(all.length)} sinks. Use the filters to find others.`)];
   }, 2000);
-  return [filteredHeading('Sinks', "The worst first. Success and latency (the median) are those of each sink's last 100 attempts.", filters('sinks', page, FIELDS)), view.element];
+  return [filteredHeading('Sinks', "The worst first. Success and latency (the median) are those of each sink's last 100 attempts.", folded), view.element];
 }

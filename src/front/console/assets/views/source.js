@@ -1,12 +1,14 @@
-// One source: its health, its rejected requests, its settings and a trial of them. A runtime source can be created and edited here.
+// One source: its health, its rejected requests, its settings and a trial of them. A runtime source can be created, edited and deleted here.
 
-import { confirm, toast } from '../actions.js';
+import { action, afterDryRun, confirm, toast } from '../actions.js';
 import { ApiError, get, send } from '../api.js';
 import { h, patch } from '../dom.js';
+import { discardDraft, draftOf, keepDraft } from '../drafts.js';
 import { count, eventId, explain } from '../format.js';
+import { deleteSource } from '../source-deletion.js';
 import { editor, parseExact, pretty } from '../source-editor.js';
 import { trial } from '../source-trial.js';
-import { badge, card, copyable, go, heading, once, region, route, table, tenants, time } from '../widgets.js';
+import { badge, card, copyable, go, heading, noRows, once, region, route, table, tenants, time } from '../widgets.js';
 import { sourceCards, sourceRoute } from './sources.js';
 
 /** Fields of a response that are not settings. */
@@ -15,6 +17,12 @@ const EXAMPLE = { provider: 'github', verify: { secret: '' }, sinks: [{ name: 'w
 
 /** @param {string} tenant @param {string[]} name */
 const pathOf = (tenant, ...name) => ['v1', 'tenants', tenant, 'sources', ...name].map(encodeURIComponent).join('/');
+
+/** The path of a stored source, and the header that makes the node reject a change if the source is no longer the one that was loaded. @param {Api.Source} stored */
+const addressOf = ({ tenant, name, revision }) => ({ path: pathOf(tenant, name), headers: { 'if-match': `"${pretty(revision)}"` } });
+
+/** @param {Api.Source | null} stored */
+const subjectOf = (stored) => stored?.source_id ?? '';
 
 /** Reads a source. Only the id of a runtime source contains its tenant. @param {string} id @returns {Promise<Api.Source>} */
 export async function load(id) {
@@ -42,76 +50,103 @@ function rejection(error, stored) {
     h('p', {}, isStale ? `Nothing was saved. Copy your edits, press Cancel to load revision ${error.body.revision}, and apply them again.` : advice)));
 }
 
-/** Replaces a source. An ambiguous change of its sinks needs a confirmation. @param {Api.Source} stored @param {Definition} definition */
+/**
+ * Replaces a source, or returns null if the user declines its effects. An ambiguous change of its sinks needs to be forced.
+ * @param {Api.Source} stored @param {Definition} definition @returns {Promise<Api.Source | null>}
+ */
 async function replace(stored, definition) {
-  const init = { body: JSON.stringify(definition), headers: { 'if-match': `"${pretty(stored.revision)}"` } };
-  const put = (query = {}) => send('PUT', pathOf(stored.tenant, stored.name), query, init);
-  return put().catch(async (error) => {
+  const { path, headers } = addressOf(stored);
+  const put = async (/** @type {Query} */ query) => (await send('PUT', path, query, { body: JSON.stringify(definition), headers })).json();
+  return afterDryRun('Save', `Save ${stored.source_id}?`, put).catch(async (error) => {
     if (error.body?.error !== 'redirects_deliveries') throw error;
     if (!await confirm('Force', ['Force this change of the sinks?', h('p', {}, error.body.message)], 'danger')) throw error;
-    return put({ force: true });
+    return afterDryRun('Save', `Save ${stored.source_id}?`, (query) => put({ ...query, force: true }));
   });
+}
+
+/** @param {string} tenant @param {string} name @param {Definition} definition @returns {Promise<Api.Source>} */
+async function create(tenant, name, definition) {
+  const created = await (await send('POST', pathOf(tenant), {}, { body: JSON.stringify({ ...definition, name }) })).json();
+  for (const warning of created.warnings ?? []) toast('warn', 'Saved with a warning', warning);
+  return created;
 }
 
 /**
  * The form for a stored source, or for a new one. The node keeps each secret that is still redacted, and rejects a
- * redaction that it cannot match. `If-Match` makes it reject the change if the source is no longer the one that was loaded.
- * @param {Api.Source | null} stored @param {ReturnType<typeof trial>} tried
+ * redaction that it cannot match.
+ * @param {Api.Source | null} stored @param {ReturnType<typeof trial>} tried @param {() => void} onEdit
  */
-function form(stored, tried) {
+function form(stored, tried, onEdit) {
   const isConfigured = stored !== null && stored.origin !== 'api';
-  const [fields, names, outcome] = [editor(stored ? definitionOf(stored) : EXAMPLE, tried.clear, tried.run), naming(), h('div.stack', { role: 'alert' })];
+  const changed = () => {
+    tried.clear();
+    onEdit();
+  };
+  const [fields, names, outcome] = [editor(stored ? definitionOf(stored) : EXAMPLE, changed, tried.run), naming(), h('div.stack', { role: 'alert' })];
   const button = h('button.primary', {}, stored ? 'Save' : 'Create');
   const save = async (/** @type {Definition} */ definition) => {
-    const response = await (stored
-      ? replace(stored, definition)
-      : send('POST', pathOf(names.tenant.value), {}, { body: JSON.stringify({ ...definition, name: names.name.value }) }));
-    const { source_id, revision, warnings = [] } = await response.json();
-    tenants.exist ||= !source_id.startsWith('default.');
-    toast('good', `Saved ${source_id} as revision ${revision}`);
-    for (const warning of warnings) toast('warn', 'Saved with a warning', warning);
-    if (button.isConnected) go(sourceRoute(source_id));
+    const saved = await (stored ? replace(stored, definition) : create(names.tenant.value, names.name.value, definition));
+    if (!saved) return;
+
+    discardDraft(subjectOf(stored));
+    tenants.exist ||= saved.tenant !== 'default';
+    toast('good', `Saved ${saved.source_id} as revision ${saved.revision}`);
+    if (button.isConnected) go(sourceRoute(saved.source_id));
   };
   const onsubmit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
+    if (button.ariaBusy) return;
     for (const errors of [outcome, names.errors]) patch(errors);
     const definition = fields.read();
     if (!definition) return;
-    button.toggleAttribute('disabled', true);
+    button.ariaBusy = 'true';
     await save(definition).catch((error) => {
       if (error.body?.error === 'source_exists') {
         patch(names.errors, h('p', {}, 'The tenant already has a source with this name.'));
         names.name.focus();
       } else if (!fields.showErrors(error)) patch(outcome, rejection(error, stored));
     });
-    button.toggleAttribute('disabled', false);
+    button.ariaBusy = null;
   };
-  const cancel = () => go(stored ? sourceRoute(stored.source_id) : route('sources'));
+  const cancel = () => {
+    discardDraft(subjectOf(stored));
+    go(stored ? sourceRoute(stored.source_id) : route('sources'));
+  };
   return {
     ...fields,
-    element: h('form.stack.editor', { onsubmit },
+    element: h('form.stack.editor', { onsubmit, oninput: onEdit },
       h('p.muted', {}, 'JSON, with the keys of the configuration file. ', isConfigured ? 'This copy is only for trials: make the change in that file, and run ankusa ctl reload.' : stored
-        ? 'Leave [REDACTED] in place to keep a secret. A change also applies to the backlog.' : 'References such as ${NAME} are not expanded.'),
+        ? "Leave [REDACTED] in place to keep a secret. Enter it again if you change its sink's URL or its section's type. A change also applies to the backlog." : 'References such as ${NAME} are not expanded.'),
       !stored && names.element, fields.element, outcome,
       h('div.actions', {}, h('button', { type: 'button', onclick: cancel }, 'Cancel'), !isConfigured && button)),
   };
 }
 
-/** The settings next to the trial. @param {Api.Source | null} stored null for a new source @param {string} [hookId] opens the editor, and tries this hook */
-export function workbench(stored, hookId) {
+/**
+ * The settings next to the trial. Unsaved edits of the source are shown again as the user has left them.
+ * @param {Api.Source | null} stored null for a new source @param {string} [hookId] opens the editor, and tries this hook
+ */
+export const workbench = (stored, hookId) => draftOf(subjectOf(stored)) ?? newWorkbench(stored, hookId);
+
+/** @param {Api.Source} stored */
+const deletion = (stored) => action({ label: 'Delete', target: stored.source_id, style: 'danger', run: () => deleteSource(stored.source_id, addressOf(stored)) });
+
+/** @param {Api.Source | null} stored @param {string} [hookId] */
+function newWorkbench(stored, hookId) {
   const definition = stored && definitionOf(stored);
   /** @type {ReturnType<typeof form> | undefined} */
   let editing;
   const tried = trial(stored?.source_id ?? null, () => (editing ? editing.read() : definition), (error) => editing?.showErrors(error) ?? false, hookId);
   const edit = () => {
-    editing = form(stored, tried);
-    settings.replaceChildren(h('h2', {}, 'Settings'), editing.element);
+    editing = form(stored, tried, () => keepDraft(subjectOf(stored), element));
+    settings.replaceChildren(h('h2', {}, 'Settings', h('span.badge.warn.unsaved-mark', {}, 'unsaved')), editing.element);
     /** @type {HTMLElement} */ (settings.querySelector('input, textarea')).focus({ preventScroll: true });
   };
   const isRuntime = stored?.origin === 'api';
-  const settings = card(['Settings', h('div.actions', {}, h('button', { onclick: edit }, isRuntime ? 'Edit' : 'Try a change'))], h('div.stack', {},
+  const settings = card(['Settings', h('div.actions', {}, isRuntime && deletion(stored), h('button', { onclick: edit }, isRuntime ? 'Edit' : 'Try a change'))], h('div.stack', {},
     h('p.muted', {}, isRuntime ? `Revision ${pretty(stored.revision)} of this runtime source.` : 'To change them, edit the configuration file and run ankusa ctl reload.', ' Secrets are redacted.'),
     h('pre', {}, pretty(definition))));
+  const element = h('div.grid.wide.workbench', {}, settings, tried.element);
   if (!stored || hookId) edit();
   // A form can be submitted only once it is in the page.
   if (hookId) {
@@ -120,7 +155,7 @@ export function workbench(stored, hookId) {
       settings.querySelector('.template textarea')?.scrollIntoView({ block: 'center' });
     });
   }
-  return h('div.grid.wide.workbench', {}, settings, tried.element);
+  return element;
 }
 
 /** The refused hooks that have not come again. @param {Api.MissingHooks[]} owed */
@@ -153,7 +188,8 @@ export function source(page, isDirect) {
   // A source's id has no character that an address would escape.
   const { id } = page;
   // The card above already reports an unknown source.
-  const opened = load(id).then((stored) => workbench(stored, page.query.hook), (error) => (error.status === 404 ? h('div.stack') : Promise.reject(error)));
+  const opened = load(id).then((stored) => workbench(stored, page.query.hook),
+    (error) => draftOf(id) ?? (error.status === 404 ? h('div.stack') : Promise.reject(error)));
   return [heading(`Source ${id}`, null, !isDirect && h('a', { href: route('hooks', { source_id: id }) }, 'Hooks of this source →')),
-    sourceCards(page, { source_id: id }, isDirect), !page.query.hook && rejected(page), once(opened)];
+    sourceCards(page, { source_id: id }, isDirect, () => noRows('source with this id', { advice: h('a', { href: route('sources') }, 'All sources') })), !page.query.hook && rejected(page), once(opened)];
 }

@@ -4,7 +4,8 @@ import { action } from '../actions.js';
 import { change, get, getConfig } from '../api.js';
 import { h } from '../dom.js';
 import { count, duration, number, words } from '../format.js';
-import { badge, card, empty, failure, filterOf, filteredHeading, filters, go, region, route, table, time } from '../widgets.js';
+import { badge, failure, filterOf, filteredHeading, filters, go, noRows, region, route, table, time } from '../widgets.js';
+import { waitingRoute } from './deliveries.js';
 import { controls, needsAttention, sinkLink } from './sinks.js';
 
 const SHOWN = 50;
@@ -62,8 +63,8 @@ async function ingestOrigin() {
 /** @param {string} id */
 export const sourceRoute = (id) => route(`sources/${encodeURIComponent(id)}`);
 
-/** A card for each source that matches `query`. @param {Page} page @param {Query} query @param {boolean} isDirect */
-export function sourceCards(page, { search, destination_name, ...query }, isDirect) {
+/** A card for each source that matches `query`. @param {Page} page @param {Query} query @param {boolean} isDirect @param {() => Child} nothing replaces an empty list */
+export function sourceCards(page, { search, destination_name, ...query }, isDirect, nothing) {
   const origin = ingestOrigin();
   /** The sources of each tenant, read once. Without `sources:read`, there are none. @type {Map<string, Promise<Api.Source[]>>} */
   const tenants = new Map();
@@ -87,9 +88,9 @@ export function sourceCards(page, { search, destination_name, ...query }, isDire
         ['Sink', (own) => [h('div', {}, sinkLink(own, isDirect)), h('div.muted.wrap', {}, own.destination_name && `${own.destination_name}: `, own.destination ?? own.type),
           selection(own, page.id ? null : source?.sinks[sinks.indexOf(own)]?.filter)]],
         ['State', (own) => [badge(own.state), own.breaker && own.breaker !== 'closed' && badge(own.breaker, `breaker ${words(own.breaker)}`), consumers(own),
-          own.dead ? h('div', {}, h('a', { href: route('dead-letters', { source_id: id }) }, count(own.dead, 'dead letter'))) : null]],
+          own.dead ? h('div', {}, h('a', { href: route('dead-letters', { source_id: id, sink: own.sink }) }, count(own.dead, 'dead letter'))) : null]],
         ['Waiting', (own) => (own.backlog
-          ? [h('a', { href: route('hooks/unfinished', { source_id: id, sink: own.sink }) }, number(own.backlog)), h('div.muted', {}, `oldest ${duration(own.oldest_age_ms)}`)] : number(own.backlog))],
+          ? [h('a', { href: waitingRoute({ source_id: id, sink: own.sink }) }, number(own.backlog)), h('div.muted', {}, `oldest ${duration(own.oldest_age_ms)}`)] : number(own.backlog))],
         ['Last success', (own) => time(own.last_success_at)],
         ['Last error', (own) => [failure(own.last_error, own.last_response), h('div.muted', {}, time(own.last_error_at))]],
         ['', (own) => !isDirect && controls(page, own, view.refresh)],
@@ -101,12 +102,11 @@ export function sourceCards(page, { search, destination_name, ...query }, isDire
     const health = new Map(listed.map((own) => [own.source_id, own]));
     const sinksBySource = Map.groupBy(sinks, (own) => own.source_id);
     for (const id of health.keys()) if (!sinksBySource.has(id)) sinksBySource.set(id, []);
-    if (sinksBySource.size === 0) return card(null, empty('No sources', 'Choose New source to add a provider.'));
 
     const text = String(search ?? '').toLowerCase();
     const groups = [...sinksBySource].filter(([id, own]) => [id, health.get(id)?.tenant_id].some((name) => name?.toLowerCase().includes(text))
       && (!destination_name || own.some((sink) => sink.destination_name === destination_name)));
-    if (groups.length === 0) return card(null, empty('No sources match', 'Change the search or the filters.'));
+    if (groups.length === 0) return nothing();
 
     // Failing sources come first only if some would be hidden, so that rows do not move under the pointer.
     const isFailing = (/** @type {[string, Api.SinkStatus[]]} */ [id, own]) => Number([health.get(id)?.state ?? 'ok', ...own.map(({ state }) => state)]
@@ -126,10 +126,13 @@ export function sources(page, isDirect) {
     const entered = new FormData(/** @type {HTMLFormElement} */ (event.currentTarget)).get('search');
     go(route('sources', { ...filterOf(page, FIELDS), search: String(entered).trim() }));
   };
+  const folded = filters('sources', page, FIELDS, { search });
+  const applied = { labels: [...search ? [`Search: ${search}`] : [], ...folded.labels], cleared: route('sources') };
+  const nothing = () => noRows('sources', { filters: applied, advice: 'Choose New source to add a provider.' });
   return [filteredHeading('Sources', isDirect ? 'In direct mode the provider retries, so you cannot pause a sink or resend a hook here.' : 'The health of each source and of its sinks. Counts start when the node starts.',
-    filters('sources', page, FIELDS, { search }), h('button.primary', { onclick: () => go(route('sources', { new: true })) }, 'New source')),
+    folded, h('button.primary', { onclick: () => go(route('sources', { new: true })) }, 'New source')),
   h('form.search', { onsubmit, role: 'search' },
     h('input', { name: 'search', type: 'search', value: search, placeholder: 'A part of an id or a tenant', 'aria-label': 'Search sources', autocomplete: 'off', spellcheck: 'false' }),
     h('button', {}, 'Search')),
-  sourceCards(page, { ...filterOf(page, FIELDS), search }, isDirect)];
+  sourceCards(page, { ...filterOf(page, FIELDS), search }, isDirect, nothing)];
 }

@@ -4,7 +4,7 @@ import { get, send } from '../api.js';
 import { chart } from '../chart.js';
 import { h, patch } from '../dom.js';
 import { count, duration, number } from '../format.js';
-import { card, empty, filterOf, filteredHeading, filters, go, notice, once, region, route, table, tenants, time } from '../widgets.js';
+import { filterOf, filteredHeading, filters, go, noRows, notice, once, region, route, table, tenants, time } from '../widgets.js';
 import { ZONE } from '../zone.js';
 import { historyFields, uncovered } from './hooks.js';
 
@@ -95,13 +95,14 @@ function groups({ query, kept }, rows, by, selection) {
   return h('section.card.groups', {}, content());
 }
 
-/** @param {Page} page @param {Query} filter */
-async function load(page, filter) {
+/** @param {Page} page @param {Query} filter @param {import('../widgets.js').Filters} folded */
+async function load(page, filter, folded) {
   const by = Object.hasOwn(GROUPS, page.query.by) ? page.query.by : 'type';
   const byGroup = await counted(page, { ...filter, by });
   if (byGroup.total.count === 0) {
-    return [limits(byGroup), card(null, empty(byGroup.oldest_at === null ? 'No hooks yet' : 'No hooks match in this range',
-      'Rejected, quarantined and discarded hooks are not counted, and neither are duplicates.'))];
+    return [limits(byGroup), noRows(byGroup.oldest_at === null ? 'hooks' : 'hooks in this range', {
+      filters: folded, unread: byGroup.unreadable.length > 0 && 'Some hooks could not be read.',
+      advice: 'Rejected, quarantined and discarded hooks are not counted, and neither are duplicates.' })];
   }
 
   // An age moves with the clock. The charts and the links need the range that the table has counted.
@@ -118,13 +119,13 @@ function withFilters(page, values) {
   const fields = historyFields(values);
   const chosen = filterOf(page, fields);
   const filter = chosen.until ? { since: '0', ...chosen } : { since: DEFAULT_SINCE, ...chosen };
-  const view = region(page, () => load(page, filter));
+  const folded = filters('traffic', page, fields, { by: page.query.by });
+  const view = region(page, () => load(page, filter, folded));
 
   const ranges = h('div.actions.periods', { role: 'group', 'aria-label': 'Range' }, RANGES.map(([label, since]) => h('button', {
     'aria-pressed': String(since === filter.since && !chosen.until),
     onclick: () => go(route('traffic', { ...page.query, since, until: null })),
   }, label)));
-  const folded = filters('traffic', page, fields, { by: page.query.by });
   return h('div.stack', {}, filteredHeading('Traffic', 'Each hook counts at the time of its arrival, with the outcome that it has now.', folded), ranges, view.element);
 }
 
