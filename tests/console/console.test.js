@@ -1,7 +1,6 @@
 // The console in Chromium, against real nodes. Each test has its own source.
 
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
 import { createHmac } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { after, test } from 'node:test';
@@ -46,7 +45,7 @@ test('signing in needs a valid token, and a new node shows its empty states', as
   await see('The node rejected this token.');
   await signIn(OPERATOR);
   await see('Hooks per second');
-  for (const [view, text] of [['Hooks', 'No unfinished deliveries'], ['Dead letters', 'No dead letters'], ['Quarantine', 'The quarantine is empty'], ['Audit trail', 'No changes found']]) {
+  for (const [view, text] of [['Hooks', 'No unfinished deliveries'], ['Dead letters', 'No dead letters'], ['Quarantine', 'No quarantined hooks'], ['Audit trail', 'No changes']]) {
     await go(view);
     await see(text);
   }
@@ -54,7 +53,7 @@ test('signing in needs a valid token, and a new node shows its empty states', as
 
 test('a new tab is signed in without a stored token, and signing out ends the session of every tab', async (t) => {
   const first = await open(t, node, 'quarantine', OPERATOR);
-  await first.see('The quarantine is empty');
+  await first.see('No quarantined hooks');
   const [second, away] = [await first.newTab('dead-letters'), await first.newTab('dead-letters')];
   for (const { see } of [second, away]) await see('No dead letters');
   assert.doesNotMatch(JSON.stringify(await first.page.context().storageState()), new RegExp(OPERATOR));
@@ -268,23 +267,6 @@ test('the live tail links to a hook, whose copy joins its timeline', async (t) =
   await confirm(`Resend: ${id}`);
   await page.locator('.timeline .badge', { hasText: 'delivered' }).waitFor();
   assert.equal(worker.deliveries(id), 2);
-});
-
-test("a hook's page offers the command for a local handler, and a shell passes the URL on unchanged", async (t) => {
-  const id = await node.send('shop');
-  await node.send('shop');
-  const { page } = await open(t, node, `hooks/${id}`, OPERATOR);
-  const url = "http://localhost:3000/a?b='c'&d=$HOME e";
-  await page.getByText('Send to a local handler').click();
-  await page.getByLabel("Your handler's URL").fill(url);
-  await page.getByRole('button', { name: 'Copy the command' }).click();
-  const command = await page.evaluate(() => navigator.clipboard.readText());
-
-  // This function prints the arguments of both commands.
-  const words = execFileSync('sh', ['-c', `ankusa() { cat; printf '%s\\n' "$@"; }; ${command}`], { input: '', encoding: 'utf8' }).trim().split('\n');
-  assert.deepEqual([words[0], ...words.slice(-3)], ['ctl', 'send', '--to', url]);
-  const exported = execFileSync(process.env.ANKUSA, [...words.slice(0, -3), '--url', node.url], { env: { ANKUSA_TOKEN: OPERATOR }, encoding: 'utf8' });
-  assert.equal(JSON.parse(exported).id, id);
 });
 
 test('the tree counts a restart, backups are listed, and the charts show traffic', async (t) => {

@@ -72,7 +72,7 @@ export async function startNode(config) {
   }));
   await configure(config);
   const node = await startFile(file, { ingest, admin, token: config.admin?.tokens[0].token });
-  return { ...node, reload: (own) => configure(own).then(() => node.api('/v1/config/reload', 'POST')) };
+  return { ...node, configure, dataDirectory: `${directory}/data`, reload: (own) => configure(own).then(() => node.api('/v1/config/reload', 'POST')) };
 }
 
 /** Starts the node of a file that has these ports and this token. */
@@ -94,7 +94,8 @@ export async function startFile(file, { ingest, admin, token, env = {} }) {
   const headers = { authorization: `Bearer ${token}` };
   const api = async (path, method, body) => (await fetch(url + path, { method, headers, body: JSON.stringify(body) })).json();
   return {
-    url, api, stop,
+    url, api, stop, file,
+    restart: () => stop().then(() => startFile(file, { ingest, admin, token, env })),
     ingest: `http://127.0.0.1:${ingest}`,
     ctl: (...verb) => once(spawn(ANKUSA, ['ctl', '--config', file, ...verb], { env: {}, stdio: 'ignore' }), 'exit'),
     /** Waits until a resend would repeat a hook. Shortly after a resend has succeeded, the node takes another for the same one. */

@@ -41,7 +41,7 @@ async function search(page, key) {
 
 test('a hook is found by each of its ids, and shows every attempt until it is delivered', async (t) => {
   const { page, see, go, click, confirm } = await open(t, node, 'hooks');
-  await see('No hooks yet');
+  await see(/^No hooks$/);
   const other = await node.send('stripe', '{}', event('evt_0'));
   await reaches(node, other, 'delivered');
   worker.failures['/billing'] = [500, 'database is down'];
@@ -58,7 +58,7 @@ test('a hook is found by each of its ids, and shows every attempt until it is de
     await lists(page, [id]);
   }
   await search(page, 'evt_2');
-  await see('No hooks match');
+  await see('No hooks with this text');
   await search(page, id);
   for (const text of ['Not delivered yet', 'for its next attempt', 'database is down', '1999']) await see(text);
   await page.getByRole('link', { name: 'stripe', exact: true }).click();
@@ -207,7 +207,7 @@ test('an unfinished or incomplete search is not reported as no match', async (t)
   const json = { hooks: [], next_cursor: 'more', unreadable: [], oldest_at: 1 };
   await page.route('**/v1/history?*', (route) => route.fulfill({ json }));
   await search(page, 'evt_9');
-  await see('No match yet');
+  await see('but the result is incomplete');
   await see('The ids of older hooks were not searched');
   await page.getByRole('link', { name: 'Search older hooks' }).waitFor();
   Object.assign(json, { undecided: 3, next_cursor: null });
@@ -215,7 +215,7 @@ test('an unfinished or incomplete search is not reported as no match', async (t)
   await see('Hooks left out that may match: 3');
   Object.assign(json, { unreadable: [{ from: Date.UTC(2026, 0, 15), to: Date.UTC(2026, 1, 15), reason: HOSTILE }] });
   await click('Refresh');
-  await see('No match among the readable hooks');
+  await see('Some hooks could not be read or tested');
   assert.match(await page.locator('.notice.bad').textContent(), /2026-01-1.* to 2026-02-1.*: <img/);
 });
 

@@ -129,6 +129,19 @@ test('an edit is tried before it is saved, and keeps secrets and long numbers', 
   await see('reached the private path');
 });
 
+test("a handler's path is readable, and the audit trail names the changed fields without their values", async (t) => {
+  await call('POST', '', definition('audited'));
+  const { page, see, click, go } = await open(t, node, 'sources/acme.audited', OPERATOR);
+  assert.match(await page.locator('pre').textContent(), /\/private-path"/);
+  await click('Edit');
+  await replace(field(page, 'Source'), '[REDACTED]', 'the-new-secret');
+  await click('Save');
+  await see('Revision 2 of this runtime source');
+  await go('Audit trail');
+  await see('Changed verify.secret');
+  assert.doesNotMatch(await page.locator('main').textContent(), /the-new-secret/);
+});
+
 test('a concurrent change is not overwritten', async (t) => {
   await call('POST', '', '{"name": "shared", "sinks": [{"type": "log"}]}');
   const { page, see, click } = await open(t, node, 'sources/acme.shared', OPERATOR);
@@ -154,8 +167,9 @@ test('missing scopes and a static source store are named', async (t) => {
   await see('Missing scope sources:write');
   await page.setViewportSize({ width: 375, height: 740 });
   assert.ok(await page.locator('html').evaluate((own) => own.scrollWidth <= own.clientWidth));
-  const fixed = await open(t, await startNode({ sources: { shop: { sinks: [{ type: 'log' }] } } }), 'sources?new=runtime');
-  await fixed.see('This node has no runtime sources');
+  const fixed = await open(t, await startNode({ sources: { shop: { sinks: [{ type: 'log' }] } } }), 'sources');
+  await fixed.click('New source');
+  await fixed.see('source_store: {type: persistent}');
 });
 
 test("history offers the source's recent hooks", async (t) => {

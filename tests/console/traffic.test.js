@@ -118,7 +118,7 @@ test('a finger first chooses a bar, and opens it with a second tap', async (t) =
 test('no hooks, an empty range and more than 1,000 types are each explained', async (t) => {
   const own = await start();
   const { page, see, click, filter, inspect } = await open(t, own, 'traffic');
-  await see('No hooks yet');
+  await see(/^No hooks$/);
   await inspect('traffic-empty');
   await filter({ Since: '2999-01-01' });
   await see('the range is empty');

@@ -9,7 +9,7 @@ import { clock, offset, presets, toInstants, toLocal, toShort } from './zone.js'
 const TONES = {
   good: ['ok', 'ready', 'running', 'accepted', 'delivered', 'done', 'live', 'latest'],
   warn: ['skipped', 'paused', 'unpolled', 'scheduled', 'retrying', 'failed', 'quarantined', 'quarantine', 'draining', 'starting', 'dropped', 'gap', 'interrupted', 'half_open', 'rejecting', 'silent', 'matching_none', 'stalled', 'impaired', 'unready', 'stopped'],
-  bad: ['failing', 'dead', 'error', 'denied', 'purged', 'evicted', 'expired', 'down', 'rejected', 'unavailable', 'unreachable', 'open', 'accepting_none', 'late', 'missing'],
+  bad: ['failing', 'dead', 'purged', 'evicted', 'expired', 'down', 'rejected', 'unavailable', 'unreachable', 'open', 'accepting_none', 'late', 'missing'],
 };
 
 /** Whether the node has a tenant other than the default one. Otherwise no view mentions tenants. */
