@@ -1,7 +1,8 @@
 // A list without rows says whether there are none, the filters hide them, or they could not be read.
 
 import assert from 'node:assert/strict';
-import { rename, writeFile } from 'node:fs/promises';
+import { mkdtemp, rename, writeFile } from 'node:fs/promises';
+import { resolve } from 'node:path';
 import { after, test } from 'node:test';
 import { open, startNode, startWorker, stopAll, until } from './harness.js';
 
@@ -64,13 +65,13 @@ test('an id that the filters hide is found', async (t) => {
 });
 
 test('a broken backup store is an error on the page and in the audit trail', async (t) => {
-  const own = await startNode({ storage: { type: 'local' }, backup: { enabled: true }, sources: { shop: source('orders') } });
+  const store = await mkdtemp(resolve('store-'));
+  const own = await startNode({ storage: { type: 'local', local: { root: store } }, backup: { enabled: true }, sources: { shop: source('orders') } });
   await own.ctl('backup', 'now');
   await own.ctl('backup', 'verify');
   const ui = await open(t, own, 'backups');
   await ui.page.getByText('Passed', { exact: true }).waitFor();
 
-  const store = (await own.api('/v1/config')).storage.root ?? `${own.dataDirectory}/objects`;
   await rename(store, `${store}.moved`);
   await writeFile(store, '');
   await own.ctl('backup', 'now');

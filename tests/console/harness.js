@@ -72,7 +72,7 @@ export async function startNode(config) {
   }));
   await configure(config);
   const node = await startFile(file, { ingest, admin, token: config.admin?.tokens[0].token });
-  return { ...node, configure, dataDirectory: `${directory}/data`, reload: (own) => configure(own).then(() => node.api('/v1/config/reload', 'POST')) };
+  return { ...node, configure, reload: (own) => configure(own).then(() => node.api('/v1/config/reload', 'POST')) };
 }
 
 /** Starts the node of a file that has these ports and this token. */

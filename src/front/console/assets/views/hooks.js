@@ -9,7 +9,7 @@ import { isLive, jobs, unlessShown } from '../jobs.js';
 import { resendAll } from '../resend.js';
 import { rowSelection } from '../selection.js';
 import { rangeOf } from '../triage.js';
-import { RANGE, anyId, badge, card, eventLink, filterOf, filteredHeading, filters, noRows, notice, once, origin, region, route, table, time } from '../widgets.js';
+import { RANGE, anyId, badge, eventLink, filterOf, filteredHeading, filters, noRows, notice, once, origin, region, route, table, time } from '../widgets.js';
 import { PAYLOAD, deliveries } from './deliveries.js';
 import { hook } from './hook.js';
 import { sourceRoute } from './sources.js';
