@@ -12,7 +12,10 @@ import { route } from './widgets.js';
 
 /** A command in a step. The list of a node names only options with plain values. */
 const COMMAND = /\b[Rr]un `ankusa ctl ([^`]+)`/g;
+/** The node joins the commands of one step for several sinks. */
+const COMMANDS = /\b[Rr]un `ankusa ctl [^`]+`(?:, and run `ankusa ctl [^`]+`)*/g;
 const RESEND = /^resend --outcome (retrying|dead)(?: --source ([\w.-]+))?(?: --sink ([\w.:-]+))?$/;
+const EDIT = /^sources patch ([\w-]+) ([\w-]+) FILE$/;
 /** A worker's response within an effect. It may contain quotes, so the match extends to the last one. */
 const RESPONSE = /(?<=Response: )(".*")/s;
 
@@ -40,12 +43,14 @@ const STEPS = [
 /** @param {Record<string, string | undefined>} selection */
 const nameOf = ({ outcome, source_id, sink }) => `${outcome === 'dead' ? 'dead letters' : 'waiting hooks'}${source_id ? ` of ${source_id}` : ''}${sink ? ` → ${sink}` : ''}`;
 
-/** Replaces the commands that the console can run with words, and returns their buttons. @param {Page} page @param {Api.Incident} incident @param {() => void} after */
+/** Replaces the commands that the console can run with words, and returns their buttons and links. @param {Page} page @param {Api.Incident} incident @param {() => void} after */
 function nextStep(page, { next, dismiss }, after) {
   /** @type {Map<string, import('./actions.js').Action>} */
   const buttons = new Map();
   /** The hooks of all resend commands, which share one button. @type {Map<string, Record<string, string | undefined>>} */
   const resent = new Map();
+  /** The runtime sources to correct. @type {Set<string>} */
+  const edited = new Set();
   const inWords = (/** @type {string} */ command) => {
     if (command.startsWith('attention dismiss ')) return dismiss.length > 0 && 'dismiss this entry';
     const [, outcome, source_id, sink] = RESEND.exec(command) ?? [];
@@ -53,23 +58,29 @@ function nextStep(page, { next, dismiss }, after) {
       resent.set(command, { outcome, source_id, sink });
       return `resend the ${nameOf({ outcome })}`;
     }
+    const [, tenant, name] = EDIT.exec(command) ?? [];
+    if (name) {
+      edited.add(`${tenant}.${name}`);
+      return 'save it in the editor';
+    }
     const [pattern, words, button] = STEPS.find(([own]) => own.test(command)) ?? [];
     if (pattern && button) buttons.set(command, button(pattern.exec(command)?.slice(1) ?? []));
     return words;
   };
-  const text = next.replace(COMMAND, (sentence, command) => {
-    const words = inWords(command);
-    if (!words) return sentence;
-    return sentence.startsWith('R') ? words[0].toUpperCase() + words.slice(1) : words;
+  const text = next.replace(COMMANDS, (joined) => {
+    const phrases = [...joined.matchAll(COMMAND)].map(([, command]) => inWords(command) || `run \`ankusa ctl ${command}\``);
+    const words = [...new Set(phrases)].join(', and ');
+    return joined.startsWith('R') ? words[0].toUpperCase() + words.slice(1) : words;
   });
 
   const [all, selections] = [[...buttons.values()], [...resent.values()]];
   if (selections.length > 0) all.push({ label: 'Resend', target: selections.map(nameOf).join(', '), run: () => resendAll(page, selections) });
   const isAmbiguous = (/** @type {string} */ label) => all.filter((own) => own.label === label).length > 1;
   return {
-    // The steps of several sinks have become the same sentence.
-    text: [...new Set(text.split(/(?<=\.) (?=[A-Z])/))].join(' '),
-    buttons: all.map((own, at) => action({ ...own, after, style: at === 0 ? 'primary' : undefined, showsTarget: isAmbiguous(own.label) })),
+    text,
+    buttons: [
+      [...edited].map((id) => h('a', { href: route(`sources/${id}`, { edit: true }) }, `Edit ${id} →`)),
+      all.map((own, at) => action({ ...own, after, style: at === 0 && edited.size === 0 ? 'primary' : undefined, showsTarget: isAmbiguous(own.label) }))],
   };
 }
 

@@ -50,29 +50,40 @@ export const isLive = (job) => job.state === 'running' || job.state === 'paused'
 /** @param {Record<string, number>} skipped_by */
 export const leftOut = (skipped_by) => Object.entries(skipped_by).filter(([, n]) => n).map(([reason, n]) => `${number(n)} ${SKIPPED[reason] ?? `skipped (${words(reason)})`}`);
 
-/** Describes the waiting hooks that `leftOut` lacks. @param {Pick<Api.Replay, 'still_waiting' | 'skipped_by'>} counts */
+/** Describes the waiting hooks of a plan that `leftOut` lacks. @param {Api.ResendPlan} plan */
 export function queuedWaits({ still_waiting, skipped_by }) {
-  const [paused, limited] = [(still_waiting?.pause ?? 0) - (skipped_by.paused ?? 0), still_waiting?.rate_limit ?? 0];
+  const [paused, limited] = [still_waiting.pause - (skipped_by.paused ?? 0), still_waiting.rate_limit];
   return [paused > 0 && `${number(paused)} queued for a paused sink`, limited > 0 && `${number(limited)} waiting for their sink's rate limit`].filter(Boolean);
 }
 
-/** @param {Api.Replay} job */
-const skips = (job) => [...leftOut(job.skipped_by), ...queuedWaits(job)];
+/** The outcomes of a job count deliveries. So its figures are of deliveries, unless each hook has exactly one. @param {Api.Replay} job */
+const countsDeliveries = ({ unit, moved, queued_deliveries }) => unit === 'delivery' || queued_deliveries !== moved;
+
+/** Describes what a job has not delivered yet, or has left out. @param {Api.Replay} job */
+function skips(job) {
+  const { unit, paused_deliveries, still_waiting, skipped_by } = job;
+  const ofHooks = [...leftOut(skipped_by), ...still_waiting?.rate_limit ? [`${number(still_waiting.rate_limit)} waiting for their sink's rate limit`] : []];
+  return [
+    ...paused_deliveries ? [`${number(paused_deliveries)} queued for a paused sink`] : [],
+    ...countsDeliveries(job) && unit !== 'delivery' && ofHooks.length > 0 ? [`of the ${unit}s: ${ofHooks.join(', ')}`] : ofHooks];
+}
 
 /**
  * A job that sent nothing, or not everything, is no success. Nor is one whose hooks are still waiting, or one that has retried some: it does
  * not follow those.
  * @param {Api.Replay} job @returns {['good' | 'plain' | 'warn', string]}
  */
-function verdict({ kind, unit, state, moved, retried = 0, delivered, skipped_by, dead, error }) {
+function verdict(job) {
+  const { kind, unit, state, moved, queued_deliveries, retried = 0, delivered, skipped_by, dead, error } = job;
   const [verb, doing] = kind === 'quarantine' ? ['released', 'Releasing'] : ['resent', 'Resending'];
   if (state === 'running') return ['plain', `${doing}…`];
-  const sent = [moved > 0 && count(moved, unit, unit === 'delivery' ? 'deliveries' : undefined), retried > 0 && count(retried, 'waiting delivery', 'waiting deliveries')].filter(Boolean);
+  const queued = countsDeliveries(job) ? count(queued_deliveries, 'delivery', 'deliveries') : count(moved, unit);
+  const sent = [moved > 0 && queued, retried > 0 && count(retried, 'waiting delivery', 'waiting deliveries')].filter(Boolean);
   const done = `${sent.join(' and ') || 'Nothing was'} ${verb}`;
   if (state !== 'done') return ['warn', `${words(state).replace(/^./, (first) => first.toUpperCase())}: ${done.toLowerCase()}`];
   const hasLeftSome = Object.entries(skipped_by).some(([reason, n]) => n && !['still_queued', 'delayed'].includes(reason));
   if (sent.length === 0 || hasLeftSome || dead || error) return ['warn', done];
-  return [delivered >= moved && retried === 0 ? 'good' : 'plain', done];
+  return [delivered >= queued_deliveries && retried === 0 ? 'good' : 'plain', done];
 }
 
 /** Returns a job once it has ended, or is waiting, or has run for a while. @param {Api.Replay} job @returns {Promise<Api.Replay>} */
@@ -124,7 +135,7 @@ function controls(job, after) {
 function entry(job, after) {
   const [tone, title] = verdict(job);
   const { ids, to_sink, keep_dead_letters, undelivered_only, ...filter } = job.filter;
-  const counts = [job.state === 'running' && `${number(job.moved)} queued`, job.moved && `${number(job.delivered)} delivered`, job.dead && `${number(job.dead)} failed again`, ...skips(job)];
+  const counts = [job.state === 'running' && `${number(job.queued_deliveries)} queued`, job.moved && `${number(job.delivered)} delivered`, job.dead && `${number(job.dead)} failed again`, ...skips(job)];
   return h(`div.notice.job.${tone}`, {},
     h('div', {}, h('p', {}, h('strong', {}, title), counts.filter(Boolean).map((text) => ` · ${text}`)),
       isLive(job) && h('progress', { max: Math.max(job.total, 1), value: job.scanned, 'aria-label': 'Progress' }),
@@ -149,7 +160,7 @@ export function jobs(page, isAlsoShown, onChange) {
     const started = origins();
     const isClosed = (/** @type {Api.Replay} */ job) => !isLive(job) && (started.get(job.id) === null || nodeNow() - Number(job.finished_at) >= FINISHED_SHOWN_MS);
     const own = replays.filter((job) => started.get(job.id) === address || isAlsoShown(job));
-    const states = own.map((job) => [job.id, job.state, !isLive(job) && job.delivered + job.dead >= job.moved]).join();
+    const states = own.map((job) => [job.id, job.state, !isLive(job) && job.delivered + job.dead >= job.queued_deliveries]).join();
     if (known !== undefined && known !== states) onChange();
     known = states;
     return own.filter((job) => !isClosed(job)).map((job) => entry(job, view.refresh));

@@ -124,15 +124,15 @@ function form(stored, tried, onEdit) {
 
 /**
  * The settings next to the trial. Unsaved edits of the source are shown again as the user has left them.
- * @param {Api.Source | null} stored null for a new source @param {string} [hookId] opens the editor, and tries this hook
+ * @param {Api.Source | null} stored null for a new source @param {Page['query']} query `edit` opens the editor, and `hook` also tries that hook
  */
-export const workbench = (stored, hookId) => draftOf(subjectOf(stored)) ?? newWorkbench(stored, hookId);
+export const workbench = (stored, query = {}) => draftOf(subjectOf(stored)) ?? newWorkbench(stored, query);
 
 /** @param {Api.Source} stored */
 const deletion = (stored) => action({ label: 'Delete', target: stored.source_id, style: 'danger', run: () => deleteSource(stored.source_id, addressOf(stored)) });
 
-/** @param {Api.Source | null} stored @param {string} [hookId] */
-function newWorkbench(stored, hookId) {
+/** @param {Api.Source | null} stored @param {Page['query']} query */
+function newWorkbench(stored, { hook: hookId, edit: isEdited }) {
   const definition = stored && definitionOf(stored);
   /** @type {ReturnType<typeof form> | undefined} */
   let editing;
@@ -147,14 +147,12 @@ function newWorkbench(stored, hookId) {
     h('p.muted', {}, isRuntime ? `Revision ${pretty(stored.revision)} of this runtime source.` : 'To change them, edit the configuration file and run ankusa ctl reload.', ' Secrets are redacted.'),
     h('pre', {}, pretty(definition))));
   const element = h('div.grid.wide.workbench', {}, settings, tried.element);
-  if (!stored || hookId) edit();
-  // A form can be submitted only once it is in the page.
-  if (hookId) {
-    setTimeout(() => {
-      tried.run();
-      settings.querySelector('.template textarea')?.scrollIntoView({ block: 'center' });
-    });
-  }
+  if (!stored || hookId || isEdited) edit();
+  // A form can be submitted or scrolled to only once it is in the page.
+  setTimeout(() => {
+    if (hookId) tried.run();
+    if (hookId || isEdited) settings.querySelector(hookId ? '.template textarea' : 'textarea')?.scrollIntoView({ block: 'center' });
+  });
   return element;
 }
 
@@ -188,7 +186,7 @@ export function source(page, isDirect) {
   // A source's id has no character that an address would escape.
   const { id } = page;
   // The card above already reports an unknown source.
-  const opened = load(id).then((stored) => workbench(stored, page.query.hook),
+  const opened = load(id).then((stored) => workbench(stored, page.query),
     (error) => draftOf(id) ?? (error.status === 404 ? h('div.stack') : Promise.reject(error)));
   return [heading(`Source ${id}`, null, !isDirect && h('a', { href: route('hooks', { source_id: id }) }, 'Hooks of this source →')),
     sourceCards(page, { source_id: id }, isDirect, () => noRows('source with this id', { advice: h('a', { href: route('sources') }, 'All sources') })), !page.query.hook && rejected(page), once(opened)];
