@@ -250,7 +250,7 @@ errors! {
     503 PeersUnavailable { message: String },
     /// The secrets have the current key, but the store's files still have older copies.
     503 NotCompacted { message: String },
-    /// Two scans of payloads are running.
+    /// The request has waited for 20 seconds behind other searches in payloads, exports or counts of traffic.
     503 TooManyScans { message: String },
     /// The node already streams to 16 readers.
     503 TooManyReaders { message: String },

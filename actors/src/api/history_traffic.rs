@@ -4,7 +4,7 @@ use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::ErrorCode::{HistoryDisabled, StoreUnavailable};
+use super::ErrorCode::{HistoryDisabled, StoreUnavailable, TooManyScans};
 use super::history::HookCriteria;
 use super::{ApiError, Json, Method, Operation, Route};
 use crate::history::traffic::{
@@ -16,15 +16,15 @@ use crate::model::input::format_instant;
 /// Count the hooks of a search by outcome, with the latency of their handler.
 ///
 /// It selects as `GET /v1/history` does, without `filter` and `text`, and reads only this node's history. A hook counts in the period
-/// of its arrival, with the outcome that it has now. A result with more than 40,000 rows is rejected. The request waits while two other
-/// counts, exports or searches in payloads run.
+/// of its arrival, with the outcome that it has now. A result with more than 40,000 rows is rejected. The request waits for up to 20
+/// seconds while two other counts, exports or searches in payloads run.
 #[derive(JsonSchema)]
 pub struct GetHistoryTraffic;
 
 impl Operation for GetHistoryTraffic {
     const ROUTE: Route = Route::new(Method::Get, "/v1/history/traffic")
         .scope("history:read")
-        .errors(&[HistoryDisabled, StoreUnavailable]);
+        .errors(&[HistoryDisabled, StoreUnavailable, TooManyScans]);
 
     type Path = ();
     type Query = TrafficQuery;

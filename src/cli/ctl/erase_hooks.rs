@@ -24,6 +24,7 @@ use super::confirm::{ConfirmArgs, counted};
 use super::error::CtlError;
 use super::node_results::{NodeResults, heading};
 use super::render::{OutputShape, printable};
+use super::scan::in_turn;
 use super::search::HookSelection;
 use super::{gaps, other_nodes, usage};
 
@@ -116,7 +117,7 @@ pub(super) async fn run(
 async fn search(nodes: &[NodeClient], criteria: HookCriteria) -> Results<'_> {
     let query = EraseMatchesQuery { criteria, dry_run: true };
     let call = ApiCall::<EraseMatches>::new().query(&query).timeout(JOB_TIMEOUT);
-    NodeResults::of(nodes, async |node| Ok(call.fetch(node).await?.into_typed())).await
+    NodeResults::of(nodes, async |node| Ok(in_turn(|| call.fetch(node)).await?.into_typed())).await
 }
 
 /// Replaces each id that is not a complete hook id by that of its only hook.

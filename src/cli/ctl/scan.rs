@@ -16,12 +16,8 @@ use super::call::{ApiCall, LONG_TIMEOUT};
 use super::client::NodeClient;
 use super::error::ClientError;
 
-/// The wait before a request is repeated while the node runs other scans, and the number of attempts.
-const BUSY_WAIT: Duration = Duration::from_millis(250);
-const BUSY_ATTEMPTS: u32 = 2_400;
-
-/// The attempt after which the user is told of the wait.
-const BUSY_NOTE_ATTEMPT: u32 = 8;
+/// The most requests for one scan. The node lets each wait for 20 seconds behind other scans.
+const BUSY_ATTEMPTS: u32 = 30;
 
 /// The duration of a scan from which it shows its progress, and the time between two updates.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
@@ -70,27 +66,31 @@ impl ScanProgress<'_> {
     }
 }
 
-/// Requests one page and returns its body. Waits for up to ten minutes while the node runs other scans.
+/// Requests one page and returns its body.
 pub(super) async fn request_page<O: Operation<Path = ()>>(
     node: &NodeClient,
     query: &O::Query,
     progress: ScanProgress<'_>,
 ) -> Result<Bytes, ClientError> {
     let call = ApiCall::<O>::new().query(query).timeout(LONG_TIMEOUT);
-    let is_busy = |error: &ClientError| matches!(error.api(), Some(ApiError::TooManyScans { .. }));
-    let mut attempts = 0;
-    loop {
-        attempts += 1;
-        match progress.during(call.send(node)).await {
-            Err(error) if is_busy(&error) && attempts < BUSY_ATTEMPTS => {}
-            response => return Ok(read_body(response?).await?.1),
-        }
+    let response = in_turn(|| progress.during(call.send(node))).await?;
+    Ok(read_body(response).await?.1)
+}
 
-        if attempts == BUSY_NOTE_ATTEMPT {
+/// Repeats the request for a scan for up to ten minutes, while the node runs other scans.
+pub(super) async fn in_turn<T, F: Future<Output = Result<T, ClientError>>>(
+    request: impl Fn() -> F,
+) -> Result<T, ClientError> {
+    for attempt in 1..BUSY_ATTEMPTS {
+        match request().await {
+            Err(error) if matches!(error.api(), Some(ApiError::TooManyScans { .. })) => {}
+            result => return result,
+        }
+        if attempt == 1 {
             print_error("waiting for other searches or exports on the node");
         }
-        tokio::time::sleep(BUSY_WAIT).await;
     }
+    request().await
 }
 
 /// Detects a frozen node, which accepts connections, and would delay a command by the long timeout of a page. Any response will do.

@@ -21,7 +21,7 @@ use super::confirm::counted;
 use super::error::CtlError;
 use super::gaps;
 use super::render::{NOTHING, OutputShape, age, printable};
-use super::scan::must_respond;
+use super::scan::{in_turn, must_respond};
 use super::search::HookSelection;
 
 /// The label in every field of the row that sums up the remaining groups.
@@ -69,7 +69,7 @@ pub(super) async fn run(
 
     must_respond(node).await?;
     let call = ApiCall::<GetHistoryTraffic>::new().query(&query).timeout(JOB_TIMEOUT);
-    let traffic = call.fetch(node).await?;
+    let traffic = in_turn(|| call.fetch(node)).await?;
     let printed = print_result(&if json {
         format!("{}\n", traffic.json)
     } else {

@@ -60,7 +60,7 @@ async fn by_search(api: Api, request: ApiRequest<EraseMatches>) -> Handled<Erase
         let status = status_of(&result);
         Reply::json(result).status(status)
     };
-    read_and_render(erase, reply).await
+    read_and_render(&head, erase, reply).await
 }
 
 async fn list(api: Api, _: ApiRequest<ListHookErases>) -> Handled<ListHookErases> {

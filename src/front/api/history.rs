@@ -10,6 +10,7 @@ use super::payloads::{self, ScanRequest};
 use super::reply::{Handled, Reply};
 use super::request::ApiRequest;
 use super::router::Api;
+use super::scans;
 use super::table::Table;
 
 pub(super) fn routes() -> Table<Api> {
@@ -40,7 +41,7 @@ async fn search(api: Api, request: ApiRequest<SearchHistory>) -> Handled<SearchH
     if is_scan {
         let scan = ScanRequest::new(query, criteria.filter.as_deref(), limit)?;
         let reply = move |found| Reply::json(HistoryPage::of_scan(found, searched_at));
-        return scan.newest_first(&api, page.cursor.as_deref(), reply).await;
+        return scan.newest_first(&api, &head, page.cursor.as_deref(), reply).await;
     }
     let found = api.admin.history(query, page.cursor()?, limit).await?;
     Ok(Reply::json(HistoryPage::of_history(found, searched_at)))
@@ -56,7 +57,7 @@ async fn traffic(api: Api, request: ApiRequest<GetHistoryTraffic>) -> Handled<Ge
     must_keep_history(&api)?;
     check_names(&api, &head.headers, query.criteria.names(), HookPlace::History).await?;
 
-    let _permit = payloads::SCANS.acquire().await.map_err(ApiError::store_unavailable)?;
+    let _permit = scans::permit(&head).await?;
     let counted = api.admin.history_traffic(&query, now_ms).await?;
     let reply = crate::priority::bulk().spawn_blocking(move || Reply::json(counted));
     reply.await.map_err(ApiError::store_unavailable)

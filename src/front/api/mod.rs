@@ -41,6 +41,7 @@ mod reply;
 mod request;
 pub mod route_guard;
 pub mod router;
+mod scans;
 mod secrets;
 mod source_health;
 pub mod sources;

@@ -7,22 +7,19 @@ use ankusa_actors::history::{FollowPosition, HistoryQuery, HookPlace, PayloadCur
 use ankusa_actors::model::filter::HookFilter;
 use axum::http::HeaderValue;
 use axum::http::header::CACHE_CONTROL;
+use axum::http::request::Parts;
 use serde_json::Value;
-use tokio::sync::Semaphore;
 
 use super::lines::LineWriter;
 use super::names::check_names;
 use super::reply::{Handled, Reply};
 use super::request::ApiRequest;
 use super::router::Api;
+use super::scans;
 use super::table::Table;
 use crate::config::filter_of;
 
 pub(super) const SCOPE: &str = "payloads:read";
-
-/// The permits for scans of payloads and counts of traffic, shared by the admin port and the control socket. Each can occupy a
-/// core and 64 MiB.
-pub(super) static SCANS: Semaphore = Semaphore::const_new(2);
 
 pub(super) fn routes() -> Table<Api> {
     Table::new().add(export)
@@ -47,10 +44,10 @@ async fn export(api: Api, request: ApiRequest<ExportHooks>) -> Handled<ExportHoo
             let follow = FollowReport { position: position.to_string(), has_more };
             Reply::json(writer.page(page, Some(follow)))
         };
-        scan.oldest_first(&api, after, reply).await?
+        scan.oldest_first(&api, &head, after, reply).await?
     } else {
         let reply = move |page| Reply::json(writer.page(page, None));
-        scan.newest_first(&api, export.cursor.as_deref(), reply).await?
+        scan.newest_first(&api, &head, export.cursor.as_deref(), reply).await?
     };
     Ok(reply.header(CACHE_CONTROL, HeaderValue::from_static("no-store")))
 }
@@ -97,6 +94,7 @@ impl ScanRequest {
     pub(super) async fn newest_first<T: Send + 'static>(
         self,
         api: &Api,
+        head: &Parts,
         cursor: Option<&str>,
         render: impl FnOnce(PayloadPage) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
@@ -106,13 +104,14 @@ impl ScanRequest {
         let Self { query, filter, limit } = self;
         let admin = api.admin.clone();
         let read = async move { admin.search_payloads(query, filter, cursor, limit).await };
-        read_and_render(read, render).await
+        read_and_render(head, read, render).await
     }
 
     /// Scans one page of the hooks after a position.
     async fn oldest_first<T: Send + 'static>(
         self,
         api: &Api,
+        head: &Parts,
         after: &str,
         render: impl FnOnce(FollowedPage) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
@@ -122,20 +121,17 @@ impl ScanRequest {
         let Self { query, filter, limit } = self;
         let admin = api.admin.clone();
         let read = async move { admin.follow_payloads(query, filter, after, limit).await };
-        read_and_render(read, render).await
+        read_and_render(head, read, render).await
     }
 }
 
 /// Reads a page with a permit, and renders it off the runtime.
 pub(super) async fn read_and_render<P: Send + 'static, T: Send + 'static>(
+    head: &Parts,
     read: impl Future<Output = Result<P, ApiError>> + Send + 'static,
     render: impl FnOnce(P) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    let Ok(permit) = SCANS.try_acquire() else {
-        let message =
-            "two searches in payloads, exports or counts of traffic are running; retry in a moment";
-        return Err(ApiError::TooManyScans { message: message.to_owned() });
-    };
+    let permit = scans::permit(head).await?;
 
     // A client that disconnects does not stop the work on other threads, so it must not release the permit either.
     let task = tokio::spawn(async move {

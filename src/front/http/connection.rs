@@ -29,7 +29,7 @@ use super::head_watch::{HeadStatus, HeadWatch, RequestTracker, StreamTimeouts};
 use super::http2;
 use super::listener::{Ambiguous, Limits, Origin, Serve, Terms};
 use super::proxied;
-use super::socket::Socket;
+use super::socket::{DisconnectProbe, Socket};
 use crate::telemetry::metrics::{Cut, ListenerSeries, ParseFailure};
 
 /// The connection preface of an HTTP/2 client with prior knowledge.
@@ -236,8 +236,13 @@ async fn establish(
         remote = Some(proxied::client(stream, proxy, terms, service).await?);
     }
 
+    let probe = match &stream {
+        AcceptedStream::Tcp(stream) => DisconnectProbe::of(stream),
+        AcceptedStream::Unix(stream) => DisconnectProbe::of(stream),
+    };
+
     // With TLS, the handshake selects the protocol.
-    let mut origin = Origin { remote, peer: None };
+    let mut origin = Origin { remote, peer: None, probe };
     let mut socket = match (stream, &terms.tls) {
         (AcceptedStream::Tcp(stream), Some(tls)) => {
             let report =

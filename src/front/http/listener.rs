@@ -33,6 +33,7 @@ use tracing::warn;
 use super::connection::{self, AcceptedStream, NewConnection};
 use super::connections::Connections;
 use super::http2::Http2Limits;
+use super::socket::DisconnectProbe;
 use super::tls::Tls;
 use crate::telemetry::metrics::ListenerSeries;
 
@@ -83,6 +84,7 @@ pub struct Origin {
     pub remote: Option<IpAddr>,
     /// The identity from the client certificate, if one was requested and presented.
     pub peer: Option<Arc<PeerIdentity>>,
+    pub(crate) probe: DisconnectProbe,
 }
 
 /// A source of connections.

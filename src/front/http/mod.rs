@@ -12,5 +12,5 @@ pub mod http2;
 pub mod listener;
 pub(super) mod parser_errors;
 mod proxied;
-mod socket;
+pub(crate) mod socket;
 pub mod tls;

@@ -1,6 +1,7 @@
 //! A byte stream over TCP, a Unix socket or TLS.
 
 use std::io;
+use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -14,6 +15,33 @@ pub(super) enum Socket {
     Unix(UnixStream),
     /// Boxed, because it is much larger than the other variants.
     Tls(Box<TlsStream<TcpStream>>),
+}
+
+/// Shows whether a client is still connected. hyper does not read during an HTTP/1 request, so it cannot report that.
+///
+/// It holds the descriptor's number, because a duplicate would double the descriptors of a connection. The number is that of the
+/// client's socket for as long as one of its HTTP/1 requests runs, because the connection owns both.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DisconnectProbe(RawFd);
+
+impl DisconnectProbe {
+    pub(crate) fn of(socket: &impl AsRawFd) -> Self {
+        Self(socket.as_raw_fd())
+    }
+
+    /// Also true if the client has closed only its sending side, because TCP does not show the difference.
+    #[cfg(target_os = "linux")]
+    #[allow(unsafe_code, reason = "rustix polls only a descriptor that is borrowed")]
+    pub(crate) fn has_disconnected(self) -> bool {
+        let mut polled = libc::pollfd { fd: self.0, events: libc::POLLRDHUP, revents: 0 };
+        // SAFETY: the pointer is to one valid entry. The call accepts any descriptor, and does not change it.
+        unsafe { libc::poll(&raw mut polled, 1, 0) > 0 }
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) const fn has_disconnected(self) -> bool {
+        false
+    }
 }
 
 impl AsyncRead for Socket {
