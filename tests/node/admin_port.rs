@@ -318,7 +318,7 @@ async fn a_hook_that_no_worker_will_take_is_listed_with_the_reason() {
     assert_eq!(listed.code, Some(0));
     assert!(listed.out.starts_with("ID ") && listed.out.contains(&gone), "{}", listed.out);
     assert!(listed.out.contains(" EVENT TYPE ") && listed.out.contains(" push "), "{}", listed.out);
-    let end = "total: 2 (ignores all filters except --tenant)\nnext_cursor: -\n";
+    let end = "total: 2 (without --sink, ignores all filters except --tenant)\nnext_cursor: -\n";
     assert!(listed.out.ends_with(end), "{}", listed.out);
     let filtered = node.ctl(&["dlq", "list", "--json", "--limit", "1"]).await.value();
     assert_eq!(filtered["entries"][0]["id"], broken.as_str());

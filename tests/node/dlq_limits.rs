@@ -60,3 +60,37 @@ async fn a_full_queue_rejects_hooks_until_it_is_archived_and_a_purge_empties_it(
     assert_eq!((node.counter("dead").await, node.hooks().await.len()), (0, 0));
     node.assert_sound().await;
 }
+
+#[tokio::test]
+async fn a_listing_and_a_purge_select_one_sink_and_one_hook() {
+    let worker = Worker::start(worker::Answer::status(410)).await;
+    let mut named = sink(&worker);
+    named["name"] = json!("audit");
+    let node = TestNode::start(json!({
+        "node": {"roles": ["edge", "dispatch", "storage"]},
+        "sources": {"demo": {"sinks": [sink(&worker), named]}},
+    }))
+    .await;
+    let first = node.accepted(b"1").await;
+    node.accepted(b"2").await;
+    node.accepted(b"3").await;
+    until("all are dead", async || (node.counter("dead").await == 6).then_some(())).await;
+    assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
+
+    for (query, total, sink) in [("sink=audit", 3, "audit"), ("sink=http:0", 3, "http:0")] {
+        let page = node.admin(&format!("/v1/dlq?{query}&limit=1")).await.value();
+        assert_eq!((&page["total"], &page["entries"][0]["sink"]), (&json!(total), &json!(sink)));
+    }
+    assert_eq!(node.admin("/v1/dlq?sink=audit&reason=timeout").await.value()["total"], 0);
+    assert_eq!(node.admin("/v1/dlq?sink=typo").await.value()["field"], "sink");
+
+    let one = node.admin_with("DELETE", &format!("/v1/dlq?sink=audit&id={first}"), &[]).await;
+    assert_eq!(one.value()["deleted"], 1);
+    assert_eq!(
+        node.ctl(&["dlq", "purge", "--sink", "audit", "--json"]).await.value()["deleted"],
+        2
+    );
+    let left = node.ctl(&["dlq", "list", "--sink", "http:0", "--json"]).await.value();
+    assert_eq!((&left["total"], node.counter("dead").await), (&json!(3), 3));
+    node.assert_sound().await;
+}

@@ -11,13 +11,11 @@ use crate::api::dead_letters::{
     DeadLetterEntry, DeadLetterPage, DlqReplayCounts, PurgedDeadLetters, ReplayedDeadLetters,
 };
 use crate::bulk::{BulkChunk, KeepReason, StepBudget};
-use crate::dispatch::dlq::{DeadCursor, DeadEntry, DeadRow, dead_with_rows};
+use crate::dispatch::dlq::{DeadCursor, DeadEntry, DeadRow, dead_with_rows, sink_of_dead_row};
 use crate::dispatch::{ReplayStep, SinkRef, describe_sink};
 use crate::model::audit::Entry;
 use crate::model::bulk::Selection;
-use crate::model::envelope::Envelope;
 use crate::model::reason::class_name;
-use crate::model::sink_binding::RowSink;
 use crate::replay::repair_dead_letters;
 use crate::sources::SourceSet;
 use crate::upkeep::{DlqPurgeStep, Evictor};
@@ -28,7 +26,7 @@ const REPLAY_BUDGET: StepBudget = StepBudget::of_steps(20);
 const PURGE_BUDGET: StepBudget = StepBudget { steps: 40, time: Duration::from_secs(5) };
 
 impl Admin {
-    /// Lists up to `limit` selected dead letters after `after`. The total is read in O(1) from the counters.
+    /// Lists up to `limit` selected dead letters after `after`.
     ///
     /// # Errors
     /// `role_not_enabled` on a node that does not dispatch: an empty list would look like good news.
@@ -39,18 +37,23 @@ impl Admin {
         limit: usize,
     ) -> Result<DeadLetterPage, ApiError> {
         self.must_dispatch()?;
-        let sources = self.sources.table().now();
-        let set = Arc::clone(&sources);
-        let event_type =
-            move |hook: &Envelope| set.sources.get(&hook.source_id)?.selector().event_type(hook);
-        let (dead, rows) = dead_with_rows(&self.store, selection, after, limit, event_type).await?;
+        let sources = self.sources_for(selection)?;
+        let (dead, rows) =
+            dead_with_rows(&self.store, selection, Some(Arc::clone(&sources)), after, limit)
+                .await?;
 
         let entries = dead.entries.into_iter().zip(rows);
         Ok(DeadLetterPage {
             total: dead.total,
+            total_is_partial: dead.is_total_partial,
             entries: entries.map(|(dead, row)| describe_dead_letter(dead, row, &sources)).collect(),
             next_cursor: dead.next.map(|next| next.to_string()),
         })
+    }
+
+    /// Fails for a selection of sinks until the sources are loaded, because their sinks would look as if they were gone.
+    fn sources_for(&self, selection: &Selection) -> Result<Arc<SourceSet>, ApiError> {
+        if selection.has_sinks() { self.sources() } else { Ok(self.sources.table().now()) }
     }
 
     /// Makes dead letters pending again, oldest first.
@@ -98,7 +101,9 @@ impl Admin {
     /// `role_not_enabled`. After `dispatch_unavailable` or a store error, repeat the call.
     pub async fn purge_dlq(&self, step: DlqPurgeStep) -> Result<PurgedDeadLetters, ApiError> {
         self.must_dispatch()?;
+        self.sources_for(&step.selection)?;
         let evictor = &Evictor {
+            sources: self.sources.table().clone(),
             store: self.store.clone(),
             dispatch: self.dispatch.clone(),
             archive: self.archive.clone(),
@@ -130,10 +135,7 @@ fn describe_dead_letter(
 ) -> DeadLetterEntry {
     let (index, row, event_type) = dead_row;
     let row = row.as_ref();
-    let stored = match row {
-        Some(row) => RowSink::of(index, row),
-        None => RowSink { index, module: None, name: None, digest: None },
-    };
+    let stored = sink_of_dead_row(index, row);
     let (sink, destination) = describe_sink(sources, &dead.source_id, stored);
     DeadLetterEntry {
         id: dead.id,

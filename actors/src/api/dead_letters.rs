@@ -20,6 +20,8 @@ pub struct DeadLetterFilter {
     pub source_id: Option<String>,
     /// Only this tenant.
     pub tenant_id: Option<TenantName>,
+    /// Only this sink: its name, or its type and position, such as `http:0`.
+    pub sink: Option<String>,
     /// Dead-lettered at or after this time.
     pub since: Option<TimeText>,
     /// Dead-lettered at or before this time.
@@ -37,7 +39,7 @@ impl DeadLetterFilter {
     /// # Errors
     /// A time or the reason is invalid.
     pub fn selection(self, now_ms: u64) -> Result<Selection, ApiError> {
-        let Self { source_id, tenant_id, since, until, reason } = self;
+        let Self { source_id, tenant_id, sink, since, until, reason } = self;
         let (since_ms, until_ms) = TimeRange { since, until }.resolve(now_ms)?;
 
         let class = |typed: String| {
@@ -48,7 +50,16 @@ impl DeadLetterFilter {
         };
         let reason = reason.map(class).transpose()?;
         let tenant_id = tenant_id.map(|tenant| tenant.0);
-        Ok(Selection { source_id, tenant_id, since_ms, until_ms, reason, ..Selection::default() })
+        let sinks = Vec::from_iter(sink);
+        Ok(Selection {
+            source_id,
+            tenant_id,
+            sinks,
+            since_ms,
+            until_ms,
+            reason,
+            ..Selection::default()
+        })
     }
 }
 
@@ -78,8 +89,12 @@ pub struct DeadLettersQuery {
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DeadLetterPage {
-    /// The dead letters of the node, or with `tenant_id` of that tenant. The other parameters do not affect it.
+    /// With `sink`, the dead letters that match all filters. Otherwise those of the node, or with `tenant_id` of that tenant, and the
+    /// other parameters do not affect it.
     pub total: u64,
+    /// Present if the count for `sink` has stopped after examining the newest 100,000 dead letters.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub total_is_partial: bool,
     pub entries: Vec<DeadLetterEntry>,
     pub next_cursor: Option<String>,
 }
@@ -140,8 +155,6 @@ impl Operation for ReplayDeadLetters {
 pub struct DlqReplayQuery {
     #[serde(flatten)]
     pub filter: DeadLetterFilter,
-    /// Only this sink: its name, or its type and position, such as `http:0`.
-    pub sink: Option<String>,
     /// The name of the sink that gets the dead letters instead of the one that failed. Needs `source_id`. `sink` then also selects a
     /// sink that no longer exists.
     pub to_sink: Option<String>,
@@ -199,6 +212,8 @@ pub struct DlqPurgeQuery {
     pub filter: DeadLetterFilter,
     /// Alias of `tenant_id`. Specify at most one of the two.
     pub tenant: Option<TenantName>,
+    /// Only this hook.
+    pub id: Option<HookId>,
     /// The most dead letters to delete: 1000 by default, and clamped to 1 to 10000.
     pub limit: Option<i64>,
     #[serde(flatten)]

@@ -112,7 +112,7 @@ async fn for_each_dead_letter(
     let all = Selection::default();
     let mut after = None;
     loop {
-        let page = find(store, &all, Direction::Forward, after, PAGE_ROWS).await?;
+        let page = find(store, &all, None, Direction::Forward, after, PAGE_ROWS).await?;
         page.found.iter().try_for_each(&mut visit)?;
         if page.next.is_none() {
             return Ok(());

@@ -44,7 +44,7 @@ async fn repair_all(store: &StoreHandle, archive: &Archive) -> Result<(), Archiv
     let all = Selection::default();
     let mut after = None;
     loop {
-        let page = find(store, &all, Direction::Forward, after, PAGE_ROWS).await?;
+        let page = find(store, &all, None, Direction::Forward, after, PAGE_ROWS).await?;
         for dead in page.found.iter().filter(|dead| dead.hook_id.is_empty()) {
             repair(store, archive, dead).await?;
         }

@@ -195,6 +195,7 @@ impl Addresses {
 
     pub(crate) fn evictor(&self) -> Evictor {
         Evictor {
+            sources: self.sources.table().clone(),
             store: self.store.clone(),
             dispatch: self.dispatch.on_behalf_of(&self.audit),
             archive: self.archive.clone(),

@@ -16,6 +16,7 @@ use crate::model::ids::Seq;
 use crate::model::keys::ArchiveKey;
 use crate::model::replay::{JobKind, ReplayJob};
 use crate::ports::{Direction, KvError};
+use crate::sources::SourceTable;
 use crate::store::StoreHandle;
 
 /// Dead letters checked in one step.
@@ -49,6 +50,7 @@ impl BulkOptions for DlqPurgeOptions {
 #[derive(Clone)]
 pub(crate) struct Evictor {
     pub store: StoreHandle,
+    pub sources: SourceTable,
     pub dispatch: DispatchHandle,
     pub archive: ArchiveHandle,
 }
@@ -77,7 +79,9 @@ impl BulkStages for EvictionStages<'_> {
     async fn select(&mut self) -> Result<BulkPage<EvictionCandidate, DeadCursor>, DispatchError> {
         let DlqPurgeStep { selection, options, cursor, limit, .. } = &self.step;
         let rows = limit.saturating_add(options.spare_rows).clamp(1, CHUNK_ROWS);
-        let page = find(&self.evictor.store, selection, Direction::Forward, *cursor, rows).await?;
+        let Evictor { store, sources, .. } = self.evictor;
+        let page =
+            find(store, selection, Some(sources.now()), Direction::Forward, *cursor, rows).await?;
 
         let mut found: Vec<EvictionCandidate> = Vec::new();
         let mut deletions = 0;

@@ -36,6 +36,9 @@ pub(super) struct DlqFilterArgs {
     /// Match only this tenant
     #[arg(long, value_name = "ID")]
     tenant: Option<String>,
+    /// Match only this sink: its name, or its type and position, such as http:0
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    sink: Option<String>,
     /// Match only deliveries dead-lettered at or after this time: 2026-12-25T10:00:00Z, 2026-12-25, an age such as 1h, or Unix milliseconds
     #[arg(long, visible_alias = "from", value_name = "TIME", allow_hyphen_values = true)]
     since: Option<TimeArg>,
@@ -74,9 +77,6 @@ pub(super) struct ReplayArgs {
     /// Match only the dead letters of the hook with this id
     #[arg(long, value_name = "ID", value_parser = hook_id)]
     id: Option<HookId>,
-    /// Match only this sink: its name, or its type and position, such as http:0
-    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
-    sink: Option<String>,
     /// Deliver them to the sink of their source that has this name, instead of the one that failed
     #[arg(long, value_name = "NAME", requires = "source", value_parser = NonEmptyStringValueParser::new())]
     to_sink: Option<String>,
@@ -87,12 +87,12 @@ pub(super) struct ReplayArgs {
 
 impl DlqVerb {
     pub(super) fn named(&self) -> SelectedNames<'_> {
-        let (filter, sink, to_sink) = match self {
-            Self::List { filter, .. } | Self::Purge { filter, .. } => (filter, None, None),
-            Self::Replay(args) => (&args.filter, args.sink.as_deref(), args.to_sink.as_deref()),
+        let (filter, to_sink) = match self {
+            Self::List { filter, .. } | Self::Purge { filter, .. } => (filter, None),
+            Self::Replay(args) => (&args.filter, args.to_sink.as_deref()),
         };
-        let named =
-            SelectedNames::of_hooks(filter.source.as_deref(), filter.tenant.as_deref(), sink);
+        let DlqFilterArgs { source, tenant, sink, .. } = filter;
+        let named = SelectedNames::of_hooks(source.as_deref(), tenant.as_deref(), sink.as_deref());
         SelectedNames { to_sink, ..named }.during(filter.since, filter.until)
     }
 }
@@ -102,6 +102,7 @@ impl DlqFilterArgs {
         DeadLetterFilter {
             source_id: self.source.clone(),
             tenant_id: self.tenant.clone().map(TenantName),
+            sink: self.sink.clone(),
             since: self.since.map(TimeArg::text),
             until: until.map(TimeArg::text),
             reason: self.reason.clone(),
@@ -118,7 +119,6 @@ impl ReplayArgs {
     fn query(&self) -> DlqReplayQuery {
         DlqReplayQuery {
             filter: self.filter.filter(self.filter.until.and_then(TimeArg::unless_now)),
-            sink: self.sink.clone(),
             to_sink: self.to_sink.clone(),
             id: self.id,
             ..DlqReplayQuery::default()
@@ -166,7 +166,12 @@ fn merged_table(pages: &NodeResults<'_, Reply<DeadLetterPage>>) -> String {
     let mut rows = pages.rows(|page| page.entries.as_slice());
     rows.sort_by_key(|entry| Reverse(entry.row.dead_lettered_at));
 
-    let mut text = super::table("entries", &json!({"entries": rows, "total": total}));
+    let mut merged = json!({"entries": rows, "total": total});
+    if pages.results().any(|(_, page)| page.total_is_partial) {
+        merged["total_is_partial"] = true.into();
+    }
+
+    let mut text = super::table("entries", &merged);
     for (node, page) in pages.results() {
         if let Some(cursor) = &page.next_cursor {
             text += &format!("next_cursor of {node}: {}\n", render::printable(cursor));
@@ -243,6 +248,7 @@ async fn purge(
         let query = DlqPurgeQuery {
             filter: filter.clone(),
             tenant: None,
+            id: None,
             limit: Some(MAX_DELETE_LIMIT),
             step,
         };

@@ -134,7 +134,11 @@ fn rows(key: &str, value: &Value) -> String {
     let others = value.as_object().into_iter().flatten().filter(|(name, _)| *name != key);
     for (name, value) in others {
         let is_dlq_total = key == "entries" && name == "total";
-        let scope = if is_dlq_total { " (ignores all filters except --tenant)" } else { "" };
+        let scope = if is_dlq_total {
+            " (without --sink, ignores all filters except --tenant)"
+        } else {
+            ""
+        };
         let _ = writeln!(text, "{}: {}{scope}", printable(name), field(name, value));
     }
     text
@@ -270,7 +274,7 @@ mod tests {
         let expected = "ID   DEAD LETTERED AT  REASON           MORE\n\
                         a    7                 status 503       -\n\
                         bbb  17                line\\n\\u{1b}[2J  1\n\
-                        total: 2 (ignores all filters except --tenant)\n";
+                        total: 2 (without --sink, ignores all filters except --tenant)\n";
         assert_eq!(response(OutputShape::Rows("entries"), &value), expected);
         let none = json!({"hooks": [], "more": false});
         assert_eq!(response(OutputShape::Rows("hooks"), &none), "no hooks\nmore: false\n");

@@ -35,10 +35,9 @@ async fn list(api: Api, request: ApiRequest<ListDeadLetters>) -> Handled<ListDea
 
 async fn replay(api: Api, request: ApiRequest<ReplayDeadLetters>) -> Handled<ReplayDeadLetters> {
     let headers = &request.head.headers;
-    let DlqReplayQuery { filter, sink, to_sink, id, step } = request.query;
+    let DlqReplayQuery { filter, to_sink, id, step } = request.query;
     let mut selection = filter.selection(request.now_ms)?;
     selection.ids.extend(id.map(|id| id.to_string()));
-    selection.sinks.extend(sink);
 
     let options =
         ReplayOptions { to_sink, is_one_of_many: !is_by_hand(headers), moves_unrouted: false };
@@ -52,14 +51,17 @@ async fn replay(api: Api, request: ApiRequest<ReplayDeadLetters>) -> Handled<Rep
 }
 
 async fn purge(api: Api, request: ApiRequest<PurgeDeadLetters>) -> Handled<PurgeDeadLetters> {
-    let DlqPurgeQuery { mut filter, tenant, limit, step } = request.query;
+    let DlqPurgeQuery { mut filter, tenant, id, limit, step } = request.query;
     if let Some(tenant) = tenant
         && filter.tenant_id.replace(tenant).is_some()
     {
         return Err(ApiError::invalid("tenant"));
     }
 
-    let mut step = step.step(filter.selection(request.now_ms)?, DlqPurgeOptions::default())?;
+    let mut selection = filter.selection(request.now_ms)?;
+    selection.ids.extend(id.map(|id| id.to_string()));
+
+    let mut step = step.step(selection, DlqPurgeOptions::default())?;
     step.limit = delete_limit(limit);
     if step.cursor.is_none() {
         check_names(&api, &request.head.headers, names_of(&step.selection), HookPlace::Queue)

@@ -11,9 +11,11 @@ use std::fmt;
 use std::mem::take;
 use std::ops::Range;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::dispatch::rows::sink_ref::is_of_sink;
 use crate::dispatch::rows::stored::read_hook;
 use crate::model::bulk::Selection;
 use crate::model::cf::Cf;
@@ -26,7 +28,9 @@ use crate::model::keys::{
     CounterKey, DeadByTenantKey, DeadKey, DeadValue, HookKey, TenantKey, TenantNameKey, is_sentinel,
 };
 use crate::model::reason::class_name;
+use crate::model::sink_binding::RowSink;
 use crate::ports::{Direction, KvError, Moment, Pair, Scan};
+use crate::sources::SourceSet;
 use crate::store::damage::read_each;
 use crate::store::{StoreHandle, after, scan};
 
@@ -35,6 +39,9 @@ const CHUNK: usize = 512;
 
 /// The most dead rows examined for one page.
 const MAX_SCANNED: usize = 8_192;
+
+/// The number of examined rows after which the count of a sink's dead letters stops. No counter has that number.
+const MAX_COUNTED: u64 = 100_000;
 
 /// Entries whose hooks are in memory at a time.
 const CHUNK_ENTRIES: usize = 16;
@@ -76,8 +83,10 @@ fn parse_dead_key(text: &str) -> Option<DeadKey> {
 /// A page of dead letters, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadLetters {
-    /// The number of dead letters on the node, or of the selection's tenant. Other selection fields do not affect it.
+    /// The number of matches if the selection has a sink. Otherwise the dead letters of the node, or of the selection's tenant.
     pub total: u64,
+    /// The count of the matches has stopped early.
+    pub is_total_partial: bool,
     pub entries: Vec<DeadEntry>,
     /// The cursor of the next page; `None` on the last page.
     pub next: Option<DeadCursor>,
@@ -104,6 +113,7 @@ pub struct DeadEntry {
 }
 
 /// Up to `limit` of the dead letters that match the selection, after `after`. The total and the entries come from one snapshot.
+/// The selection must have no sinks.
 ///
 /// # Errors
 /// The store cannot be read.
@@ -113,46 +123,53 @@ pub async fn dead(
     after: Option<DeadCursor>,
     limit: usize,
 ) -> Result<DeadLetters, KvError> {
-    Ok(dead_with_rows(store, selection, after, limit, |_| None).await?.0)
+    Ok(dead_with_rows(store, selection, None, after, limit).await?.0)
 }
 
 /// The sink index of a dead letter, its delivery row if that can be read, and its hook's event type.
 pub(crate) type DeadRow = (u16, Option<DeliveryRow>, Option<String>);
 
-/// Like [`dead`], and also returns the row of each entry.
+/// Like [`dead`], and also returns the row of each entry. The selection's sinks and the event types need `sources`.
 pub(crate) async fn dead_with_rows(
     store: &StoreHandle,
     selection: &Selection,
+    sources: Option<Arc<SourceSet>>,
     after: Option<DeadCursor>,
     limit: usize,
-    event_type: impl Fn(&Envelope) -> Option<String> + Send + 'static,
 ) -> Result<(DeadLetters, Vec<DeadRow>), KvError> {
     let selection = selection.clone();
-    store.read_snapshot(move |store| list(store, &selection, after, limit, &event_type)).await
+    store
+        .read_snapshot(move |store| list(store, &selection, sources.as_deref(), after, limit))
+        .await
 }
 
 fn list(
     store: &dyn Moment,
     selection: &Selection,
+    sources: Option<&SourceSet>,
     after: Option<DeadCursor>,
     limit: usize,
-    event_type: &dyn Fn(&Envelope) -> Option<String>,
 ) -> Result<(DeadLetters, Vec<DeadRow>), KvError> {
-    let Some(search) = DeadLetterSearch::new(store, selection, Direction::Reverse)? else {
+    let Some(search) = DeadLetterSearch::new(store, selection, sources, Direction::Reverse)? else {
         return Ok(Default::default());
     };
+    let DeadTotal { rows: total, is_partial: is_total_partial } = search.total()?;
 
-    let key = CounterKey { tenant: search.tenant.unwrap_or(TenantOrd::NODE), field: Field::Dead };
-    let total = store.get(Cf::Counters, &key.encode())?;
-    let total = total.and_then(|total| counters::read(&total)).unwrap_or(0);
-
+    let event_type =
+        |hook: &Envelope| sources?.sources.get(&hook.source_id)?.selector().event_type(hook);
     let DeadPage { found, next, .. } = search.page(after, limit)?;
     let mut entries = Vec::with_capacity(found.len());
     for chunk in found.chunks(CHUNK_ENTRIES) {
-        entries.extend(read_entries(store, chunk, event_type)?);
+        entries.extend(read_entries(store, chunk, &event_type)?);
     }
     let (entries, rows) = entries.into_iter().unzip();
-    Ok((DeadLetters { total: u64::try_from(total).unwrap_or(0), entries, next }, rows))
+    Ok((DeadLetters { total, is_total_partial, entries, next }, rows))
+}
+
+/// See [`DeadLetters::total`].
+struct DeadTotal {
+    rows: u64,
+    is_partial: bool,
 }
 
 /// The matches among some rows of the index.
@@ -166,26 +183,26 @@ pub(crate) struct DeadPage {
     pub(crate) next: Option<DeadCursor>,
 }
 
-/// Up to `limit` matches after `after`, read without a snapshot. The selection's sinks are left to the caller, which has the sources.
+/// Up to `limit` matches after `after`, read without a snapshot. Without `sources`, the selection's sinks are left to the caller.
 pub(crate) async fn find(
     store: &StoreHandle,
     selection: &Selection,
+    sources: Option<Arc<SourceSet>>,
     direction: Direction,
     after: Option<DeadCursor>,
     limit: usize,
 ) -> Result<DeadPage, KvError> {
     let selection = selection.clone();
-    let page = move |store: &dyn Moment| match DeadLetterSearch::new(store, &selection, direction)?
-    {
-        Some(search) => search.page(after, limit),
-        None => Ok(DeadPage::default()),
+    let page = move |store: &dyn Moment| {
+        let search = DeadLetterSearch::new(store, &selection, sources.as_deref(), direction)?;
+        search.map_or_else(|| Ok(DeadPage::default()), |search| search.page(after, limit))
     };
     store.read_live(page).await
 }
 
 /// The time of the newest dead letter, which bounds a replay. The current time would be wrong if the clock has been set back since.
 pub(crate) async fn newest_ms(store: &StoreHandle) -> Result<u64, KvError> {
-    let newest = find(store, &Selection::default(), Direction::Reverse, None, 1).await?;
+    let newest = find(store, &Selection::default(), None, Direction::Reverse, None, 1).await?;
     Ok(newest.found.first().map_or(0, |dead| dead.key.at_ms))
 }
 
@@ -222,6 +239,8 @@ impl DeadIndexEntry {
 struct DeadLetterSearch<'a> {
     store: &'a dyn Moment,
     selection: &'a Selection,
+    /// Set if the search selects by sink.
+    sources: Option<&'a SourceSet>,
     /// The tenant whose index is read; `None` for the node's index.
     tenant: Option<TenantOrd>,
     /// Forward is oldest first.
@@ -233,6 +252,7 @@ impl<'a> DeadLetterSearch<'a> {
     fn new(
         store: &'a dyn Moment,
         selection: &'a Selection,
+        sources: Option<&'a SourceSet>,
         direction: Direction,
     ) -> Result<Option<Self>, KvError> {
         let mut tenant = None;
@@ -243,7 +263,32 @@ impl<'a> DeadLetterSearch<'a> {
                 return Ok(None);
             }
         }
-        Ok(Some(Self { store, selection, tenant, direction }))
+        let sources = sources.filter(|_| !selection.sinks.is_empty());
+        Ok(Some(Self { store, selection, sources, tenant, direction }))
+    }
+
+    fn total(&self) -> Result<DeadTotal, KvError> {
+        if self.sources.is_some() {
+            return self.count_matches();
+        }
+        let key = CounterKey { tenant: self.tenant.unwrap_or(TenantOrd::NODE), field: Field::Dead };
+        let stored = self.store.get(Cf::Counters, &key.encode())?;
+        let rows = stored.and_then(|stored| counters::read(&stored)).unwrap_or(0);
+        Ok(DeadTotal { rows: u64::try_from(rows).unwrap_or(0), is_partial: false })
+    }
+
+    fn count_matches(&self) -> Result<DeadTotal, KvError> {
+        let (mut rows, mut examined) = (0, 0);
+        let mut after = None;
+        loop {
+            let page = self.page(after, usize::MAX)?;
+            rows += page.found.len() as u64;
+            examined += page.examined;
+            after = page.next;
+            if after.is_none() || examined >= MAX_COUNTED {
+                return Ok(DeadTotal { rows, is_partial: after.is_some() });
+            }
+        }
     }
 
     /// Returns up to `limit` matches.
@@ -283,7 +328,7 @@ impl<'a> DeadLetterSearch<'a> {
     /// Whether the selection can reject rows within the key range.
     fn is_selective(&self) -> bool {
         let Selection { source_id, reason, ids, .. } = self.selection;
-        source_id.is_some() || reason.is_some() || !ids.is_empty()
+        source_id.is_some() || reason.is_some() || !ids.is_empty() || self.sources.is_some()
     }
 
     /// The key range of the rows after `after` that are within the selection's time range.
@@ -333,24 +378,35 @@ impl<'a> DeadLetterSearch<'a> {
             .collect())
     }
 
-    /// Whether each row matches the selection's source, ids and reason.
+    /// Whether each row matches the selection's source, ids, reason and sinks.
     fn matches(&self, rows: &[DeadIndexEntry]) -> Result<Vec<bool>, KvError> {
         let mut matches = Vec::with_capacity(rows.len());
         for row in rows {
             matches
                 .push(self.selection.admits_source(&row.source_id) && self.has_selected_id(row)?);
         }
-        let Some(class) = self.selection.reason else { return Ok(matches) };
+        if self.selection.reason.is_none() && self.sources.is_none() {
+            return Ok(matches);
+        }
 
-        // The reason is only in the delivery row, which is read for the rows that still match.
+        // The reason and the sink are only in the delivery row, which is read for the rows that still match.
         let candidates = rows.iter().zip(&matches).filter(|(_, is_match)| **is_match);
         let keys: Vec<_> = candidates.map(|(row, _)| row.key.row().encode().to_vec()).collect();
         let mut stored = read_each(self.store, Cf::Deliveries, &keys)?.into_iter();
-        for is_match in matches.iter_mut().filter(|is_match| **is_match) {
+        for (entry, is_match) in rows.iter().zip(&mut matches).filter(|(_, is_match)| **is_match) {
             let row = stored.next().flatten();
-            *is_match = class_name(&reason(row)) == class;
+            *is_match = self.has_selected_sink(entry, row.as_deref())
+                && self.selection.reason.is_none_or(|class| class_name(&reason(row)) == class);
         }
         Ok(matches)
+    }
+
+    /// A dead letter matches the sink that a listing shows for it, also if that sink is gone or the row is unreadable.
+    fn has_selected_sink(&self, entry: &DeadIndexEntry, row: Option<&[u8]>) -> bool {
+        let Some(sources) = self.sources else { return true };
+        let row = row.and_then(|row| DeliveryRow::decode(row).ok());
+        let sink = sink_of_dead_row(entry.key.sink, row.as_ref());
+        self.selection.sinks.iter().any(|id| is_of_sink(sources, &entry.source_id, sink, id))
     }
 
     fn has_selected_id(&self, row: &DeadIndexEntry) -> Result<bool, KvError> {
@@ -360,6 +416,14 @@ impl<'a> DeadLetterSearch<'a> {
         // The entry of a hook that was unreadable has no id, but a restore may have repaired the hook since.
         let hook = read_hook(self.store, row.key.seq)?;
         Ok(hook.is_some_and(|hook| self.selection.admits_id(hook.id.as_str())))
+    }
+}
+
+/// The sink of a dead letter. Without a readable row, only its position is known.
+pub(crate) fn sink_of_dead_row(index: u16, row: Option<&DeliveryRow>) -> RowSink<'_> {
+    match row {
+        Some(row) => RowSink::of(index, row),
+        None => RowSink { index, module: None, name: None, digest: None },
     }
 }
 

@@ -41,7 +41,7 @@ impl BulkStages for ReplayStages<'_> {
     async fn select(&mut self) -> Result<BulkPage<FoundDeadLetter, DeadCursor>, KvError> {
         let Reviver { store, selection, .. } = &self.reviver;
         let limit = self.limit.min(CHUNK);
-        self.page = find(store, selection, Direction::Forward, self.after, limit).await?;
+        self.page = find(store, selection, None, Direction::Forward, self.after, limit).await?;
         let found = self.reviver.examine(std::mem::take(&mut self.page.found)).await?;
         Ok(BulkPage { found, next: self.page.next })
     }

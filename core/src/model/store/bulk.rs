@@ -91,7 +91,7 @@ pub const BULK_KINDS: [BulkKind; 12] = {
         kind(Queue, Purge, Delivery, &[Ids, Tenant, Source, Sinks, Until, States]),
         kind(Queue, Resend, Hook, &[Ids, Tenant, Source, Sinks, Since, Until, Search]),
         kind(DeadLetters, Replay, Delivery, &[Ids, Tenant, Source, Sinks, Since, Until, Reason]),
-        kind(DeadLetters, Purge, Delivery, &[Ids, Tenant, Source, Since, Until, Reason]),
+        kind(DeadLetters, Purge, Delivery, &[Ids, Tenant, Source, Sinks, Since, Until, Reason]),
         kind(Quarantine, Release, Hook, &[Ids, Source, Since, Until]),
         kind(Quarantine, Purge, Hook, &[Ids, Source, Since, Until]),
         kind(Archive, Redeliver, Hook, &[Source, Sinks, Since, Until, Filter]),

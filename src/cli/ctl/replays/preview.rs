@@ -92,8 +92,8 @@ async fn dead_letters(client: &NodeClient, request: &JobRequest) -> Result<u64, 
 
     let mut matched = 0;
     for sink in sink_ids(client, request).await? {
-        let query =
-            DlqReplayQuery { filter: filter.clone(), sink, id, ..DlqReplayQuery::default() };
+        let filter = DeadLetterFilter { sink, ..filter.clone() };
+        let query = DlqReplayQuery { filter, id, ..DlqReplayQuery::default() };
         matched += dlq::count_replay(client, &query).await?;
     }
     Ok(matched)

@@ -316,9 +316,9 @@ async fn replay_dead_letter(
         filter: DeadLetterFilter {
             since: ended_at.clone(),
             until: ended_at,
+            sink: Some(sink.to_owned()),
             ..DeadLetterFilter::default()
         },
-        sink: Some(sink.to_owned()),
         id: Some(id),
         ..DlqReplayQuery::default()
     };
