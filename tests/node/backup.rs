@@ -443,3 +443,31 @@ async fn a_hook_that_the_disk_damaged_is_set_aside_and_returns_with_a_restore() 
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_broken_backup_store_shows_in_the_list_the_status_and_the_audit_trail() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = start(&worker, json!({})).await;
+    back_up(&node).await;
+    let listed_error = async |node: &TestNode| {
+        let list = node.admin("/v1/backup/list").await.value();
+        assert_eq!(list["backups"], json!([]));
+        list["errors"][0]["error"].clone()
+    };
+
+    fs::rename(node.path("primary/backup"), node.path("moved")).unwrap();
+    assert_eq!(listed_error(&node).await, "backups_missing");
+
+    fs::write(node.path("primary/backup"), "").unwrap();
+    assert_eq!(node.ctl(&["backup", "now"]).await.code, Some(1));
+    let status = node.admin("/v1/backup").await.value();
+    assert!(status["failures"] != 0 && status["last_error"].is_string(), "{status}");
+    let audit = node.admin("/v1/audit?action=backup.request").await.value();
+    assert_eq!([&audit["entries"][0]["result"], &audit["entries"][1]["result"]], ["failed", "ok"]);
+
+    // A new process has written no backup, but its own fail.
+    node.kill();
+    node.boot().await;
+    assert_eq!(node.ctl(&["backup", "now"]).await.code, Some(1));
+    assert_eq!(listed_error(&node).await, "backup_failing");
+}

@@ -80,6 +80,22 @@ impl AuditHandle {
         result
     }
 
+    /// Like [`Self::run`], but stores no pending row. A backup would contain that row, and its restore would report the action as
+    /// interrupted.
+    ///
+    /// # Errors
+    /// The action's error.
+    pub async fn run_without_pending_row<T, E>(
+        &self,
+        entry: Entry,
+        action: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let pending = self.pending(entry);
+        let result = action.await;
+        pending.finish(result.is_ok(), Value::Null).await;
+        result
+    }
+
     /// Records an action that has no result to wait for. Never fails, like [`Self::begin`].
     pub async fn record(&self, entry: Entry) {
         self.pending(entry).finish(true, Value::Null).await;

@@ -12,6 +12,15 @@ pub enum BackupError {
     Unreachable { key: String, error: BlobError },
     #[error("no_backup: the object store has no {key}")]
     NoBackup { key: String },
+    #[error(
+        "backups_missing: the object store has no backup in {root}, although this node has written one there; check \
+         the store, and run `ankusa ctl backup now`"
+    )]
+    Missing { root: String },
+    #[error(
+        "backup_failing: the object store has no backup in {root}, and the last backup failed: {error}"
+    )]
+    Failing { root: String, error: String },
     #[error("manifest_invalid: {why} ({key})")]
     ManifestInvalid { key: String, why: ManifestError },
     #[error(

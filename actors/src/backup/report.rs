@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::retention::Mark;
-use super::{BackupError, ListedBackup, Progress, Target, TargetName};
+use super::{BackupError, BackupHandle, BackupStatus, ListedBackup, Progress, Target, TargetName};
 use crate::model::backup::{BackupId, Manifest};
 
 /// The result of reading one target back.
@@ -112,19 +112,47 @@ impl TargetFailure {
 pub struct BackupList {
     /// The backups of each backup store, newest first.
     pub backups: Vec<ListedBackup>,
-    /// The backup stores that could not be listed.
+    /// The backup stores that could not be listed, and those that are empty because their backups have vanished or fail.
     pub errors: Vec<TargetFailure>,
 }
 
+/// Lists the targets without a running node.
 pub async fn list_backups(targets: &[Target]) -> BackupList {
+    list_all(targets, None).await
+}
+
+impl BackupHandle {
+    /// Lists the targets.
+    pub async fn list(&self) -> BackupList {
+        // The status is read first, so the listing must contain each backup that it knows.
+        list_all(self.targets(), Some(&self.status())).await
+    }
+}
+
+async fn list_all(targets: &[Target], status: Option<&BackupStatus>) -> BackupList {
     let mut all = BackupList::default();
     for target in targets {
-        match list(target).await {
-            Ok(listed) => all.backups.extend(listed),
-            Err(error) => all.errors.push(TargetFailure::new(target.name, &error)),
-        }
+        let error = match list(target).await {
+            Ok(listed) if listed.is_empty() => status.and_then(|it| cause_of_emptiness(target, it)),
+            Ok(listed) => {
+                all.backups.extend(listed);
+                None
+            }
+            Err(error) => Some(error),
+        };
+        all.errors.extend(error.map(|error| TargetFailure::new(target.name, &error)));
     }
     all
+}
+
+/// An object store lists a directory that is deleted, unmounted or replaced by a file as empty. Only the node's status shows that
+/// this is a failure.
+fn cause_of_emptiness(target: &Target, status: &BackupStatus) -> Option<BackupError> {
+    let root = target.root.clone();
+    if status.published.contains(&target.name) {
+        return Some(BackupError::Missing { root });
+    }
+    status.last_error().map(|error| BackupError::Failing { root, error: error.to_owned() })
 }
 
 async fn list(target: &Target) -> Result<Vec<ListedBackup>, BackupError> {

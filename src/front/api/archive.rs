@@ -5,13 +5,13 @@ use ankusa_actors::api::archive::{
     GetArchive, PruneArchive, PruneQuery, ReconcileArchive, ReconcileQuery, VerifyArchive,
 };
 use ankusa_actors::api::{ApiError, Lines, parse_field};
-use ankusa_actors::archive::{ArchiveError, NodeFilter, Prune};
+use ankusa_actors::archive::{ArchiveError, NodeFilter, Prune, ReconcileReport};
 use ankusa_actors::health::Probe;
 use ankusa_actors::model::archive::node_name;
 use ankusa_actors::model::audit::Entry;
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::jobs::{self, JobSnapshot};
@@ -95,7 +95,8 @@ async fn reconcile(
 
     let entry =
         Entry::new("archive.reconcile", "archive").detail(json!({"node": node, "all": all}));
-    let job = |report| async move {
+    let job = |report: watch::Sender<ReconcileReport>| async move {
+        let pending = api.admin.audit.begin(entry).await;
         let reconciled = async {
             archive.reconcile(&api.admin.archive, &filter, &report).await?;
             match filter {
@@ -103,7 +104,12 @@ async fn reconcile(
                 NodeFilter::Named(_) => Ok(()),
             }
         };
-        api.admin.audit.run(entry, reconciled).await
+        let result = reconciled.await;
+
+        // The job reports the segments that it lacks in its totals, and not as an error.
+        let ReconcileReport { skipped, missing, .. } = *report.borrow();
+        pending.finish(result.is_ok() && skipped + missing == 0, Value::Null).await;
+        result
     };
     Ok(stream_job(job, |JobSnapshot { progress, end, .. }| {
         let bad = end.is_last_line().then(|| progress.bad.clone());

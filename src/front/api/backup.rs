@@ -1,6 +1,4 @@
 //! Admin routes for backups.
-//!
-//! The audit row of a job is not a pending one: the backup would contain it, and a restore would report it as interrupted.
 
 use std::time::Duration;
 
@@ -9,7 +7,7 @@ use ankusa_actors::api::backup::{
     BackUpNow, BackupDiscardLine, BackupRun, BackupRunLine, BackupVerifyLine, DiscardBackups,
     GetBackup, ListBackups, MAX_KEEP_MS, TakeOverBackups, VerifyBackups,
 };
-use ankusa_actors::backup::{BackupError, BackupVerifications, Progress, RunReport, list_backups};
+use ankusa_actors::backup::{BackupError, BackupVerifications, Progress, RunReport};
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::backup::BackupId;
 use serde_json::json;
@@ -34,7 +32,7 @@ async fn status(api: Api, _: ApiRequest<GetBackup>) -> Handled<GetBackup> {
 }
 
 async fn list(api: Api, _: ApiRequest<ListBackups>) -> Handled<ListBackups> {
-    Ok(Reply::json(list_backups(api.admin.enabled_backup()?.targets()).await))
+    Ok(Reply::json(api.admin.enabled_backup()?.list().await))
 }
 
 async fn now(Control { api, .. }: Control, request: ApiRequest<BackUpNow>) -> Handled<BackUpNow> {
@@ -48,7 +46,6 @@ async fn now(Control { api, .. }: Control, request: ApiRequest<BackUpNow>) -> Ha
     if keep_ms.is_some() {
         entry = entry.detail(json!({"keep_ms": keep_ms}));
     }
-    api.admin.audit.record(entry).await;
 
     let progress = backup.progress();
     let job = async move {
@@ -57,7 +54,7 @@ async fn now(Control { api, .. }: Control, request: ApiRequest<BackUpNow>) -> Ha
             None => backup.run_now().await,
         }
     };
-    Ok(jobs::stream(progress, job, panicked, run_line))
+    Ok(jobs::stream(progress, audited(api, entry, job), panicked, run_line))
 }
 
 async fn take_over(
@@ -65,10 +62,10 @@ async fn take_over(
     _: ApiRequest<TakeOverBackups>,
 ) -> Handled<TakeOverBackups> {
     let backup = api.admin.enabled_backup()?.clone();
-    api.admin.audit.record(Entry::new("backup.take_over", "backup")).await;
+    let entry = Entry::new("backup.take_over", "backup");
 
     let progress = backup.progress();
-    let job = async move { backup.take_over().await };
+    let job = audited(api, entry, async move { backup.take_over().await });
     Ok(jobs::stream(progress, job, panicked, run_line))
 }
 
@@ -89,10 +86,9 @@ async fn discard(
     let backup = api.admin.enabled_backup()?.clone();
 
     let entry = Entry::new("backup.discard", "backup").detail(json!({"ids": text}));
-    api.admin.audit.record(entry).await;
 
     let progress = backup.progress();
-    let job = async move { backup.discard(&ids).await };
+    let job = audited(api, entry, async move { backup.discard(&ids).await });
     Ok(jobs::stream(progress, job, panicked, |JobSnapshot { progress, output, end }| {
         BackupDiscardLine { progress, discarded: output, end }
     }))
@@ -109,6 +105,15 @@ async fn verify(
     Ok(jobs::stream(progress, job, panicked, |JobSnapshot { progress, output, end }| {
         BackupVerifyLine { progress, results: output, end }
     }))
+}
+
+/// Runs a job that takes a backup, and records its result in the audit trail.
+async fn audited<T>(
+    api: Api,
+    entry: Entry,
+    job: impl Future<Output = Result<T, BackupError>>,
+) -> Result<T, BackupError> {
+    api.admin.audit.run_without_pending_row(entry, job).await
 }
 
 fn panicked() -> BackupError {
