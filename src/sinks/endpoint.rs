@@ -60,7 +60,7 @@ impl GuardedEndpoint {
             proxy.authorize(request.headers_mut());
         }
 
-        let sent = self.pool.send(|| request.clone().map(Full::new)).await;
+        let sent = self.pool.send_on_new(|| request.clone().map(Full::new)).await;
         let (response, mut connection) =
             sent.map_err(|error| RequestFailure::of(&*error, &self.authority, self.is_tls).reason)?;
 

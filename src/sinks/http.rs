@@ -275,7 +275,8 @@ impl Sink for HttpSink {
     }
 
     async fn attempt(&self, delivery: &Delivery, terms: AttemptTerms<'_>) -> Attempted {
-        let mut contact = WorkerContact::default();
+        let needs_new_connection = terms.needs_new_connection;
+        let mut contact = WorkerContact { needs_new_connection, ..WorkerContact::default() };
         let (delivery, read_response) = match terms.reply {
             Some(reply) => {
                 (Cow::Owned(reply::without_compression(delivery)), ReadResponse::Reply(reply))
@@ -296,6 +297,8 @@ pub(crate) struct OpenConnection(Box<WorkerConnection>);
 struct WorkerContact {
     /// The connection for the first request, if the caller has opened one.
     opened: Option<OpenConnection>,
+    /// See [`AttemptTerms::needs_new_connection`].
+    needs_new_connection: bool,
     /// The worker's status, if it responded.
     status: Option<u16>,
     /// Whether the attempt ended because no connection could be opened.
@@ -566,7 +569,8 @@ impl HttpSink {
         attempt: &mut HttpAttempt<'_>,
     ) -> SendResult {
         // The status of an earlier request must not stand for this one.
-        *attempt.contact = WorkerContact::default();
+        let needs_new_connection = attempt.contact.needs_new_connection;
+        *attempt.contact = WorkerContact { needs_new_connection, ..WorkerContact::default() };
         let secrets = [secrets, &auth::secrets_of(&authorized.request)].concat();
         self.exchange(|| authorized.request.clone(), &secrets, attempt).await
     }

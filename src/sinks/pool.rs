@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use http::header::{CONNECTION, RETRY_AFTER};
-use http::{Response, StatusCode};
+use http::Response;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep_until};
 
@@ -17,9 +16,9 @@ use ankusa_actors::ports::lock;
 /// The maximum number of idle connections per worker. Additional concurrent deliveries close theirs after use.
 const MAX_IDLE_CONNECTIONS: usize = 64;
 
-/// The idle timeout of a connection. It is below the 5 s that common servers use, so that a delivery rarely picks a
-/// connection that the server is closing.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+/// The idle timeout of a connection. A request on a connection that the server is just closing costs an attempt, so this is well
+/// below the shortest timeout of the common servers: 2 s in Gunicorn.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Shared by the sinks that have the same scheme, host, port and `tls` files.
 pub(super) struct ConnectionPool {
@@ -42,32 +41,28 @@ impl ConnectionPool {
 
     /// Sends the request that `build` returns. Returns the response head and the connection that carries the body.
     ///
-    /// A worker may close an idle connection at any moment, even while a request is on its way. That is not a failure of
-    /// the worker, so the request is sent once more, on a new connection. The worker may therefore receive it twice, as
-    /// after any retry.
+    /// An idle connection that the worker has closed is skipped. Once any of the request is written, it is not sent again: a
+    /// connection that closes then looks the same whether or not the handler has run.
     ///
     /// # Errors
-    /// A new connection could not be opened or closed without a response, or the response is invalid.
+    /// No connection could be opened, it closed without a response, or the response is invalid.
     pub(super) async fn send(
         &self,
         build: impl Fn() -> Outgoing,
     ) -> Result<(Response<Incoming>, WorkerConnection), BoxError> {
         while let Some(mut connection) = self.take_idle() {
             match connection.send(build()).await {
-                Ok(response) if is_idle_timeout(&response) => break,
                 Ok(response) => return Ok((response, connection)),
                 // The connection closed before anything was sent, so another idle one may be tried.
                 Err(failure) if failure.is_unsent => {}
-                // The worker closed it without a byte of a response.
-                Err(_) if !connection.progress().has_received() => break,
                 Err(failure) => return Err(failure.error.into()),
             }
         }
-        self.send_once(build).await
+        self.send_on_new(build).await
     }
 
-    /// Like [`Self::send`], on a new connection, so that the worker receives the request at most once.
-    pub(super) async fn send_once(
+    /// Like [`Self::send`], on a new connection, which the worker cannot be closing as idle.
+    pub(super) async fn send_on_new(
         &self,
         build: impl Fn() -> Outgoing,
     ) -> Result<(Response<Incoming>, WorkerConnection), BoxError> {
@@ -106,16 +101,6 @@ impl ConnectionPool {
         idle.has_reaper = !idle.connections.is_empty();
         idle.connections.front().map(|(until, _)| *until)
     }
-}
-
-/// Whether this is the 408 with which some servers close an idle connection (RFC 9110, 15.5.9).
-fn is_idle_timeout(response: &Response<Incoming>) -> bool {
-    let headers = response.headers();
-    response.status() == StatusCode::REQUEST_TIMEOUT
-        && !headers.contains_key(RETRY_AFTER)
-        && headers
-            .get(CONNECTION)
-            .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"))
 }
 
 /// Closes idle connections as they expire. Ends when the pool is dropped or has no idle connection left.

@@ -31,7 +31,6 @@ pub(super) type Stream = Box<dyn Io>;
 #[derive(Default)]
 pub(super) struct RequestProgress {
     is_written: AtomicBool,
-    has_received: AtomicBool,
     discards_response: AtomicBool,
     /// Taken by the first write of the request.
     names: Mutex<Option<SpelledNames>>,
@@ -42,17 +41,11 @@ impl RequestProgress {
     pub(super) fn reset(&self, names: Option<SpelledNames>) {
         *lock(&self.names) = names;
         self.is_written.store(false, Relaxed);
-        self.has_received.store(false, Relaxed);
     }
 
     /// Whether the operating system has accepted the complete request.
     pub(super) fn is_written(&self) -> bool {
         self.is_written.load(Relaxed)
-    }
-
-    /// Whether any byte of a response has arrived.
-    pub(super) fn has_received(&self) -> bool {
-        self.has_received.load(Relaxed)
     }
 
     /// Discards all further input, until the worker closes the connection. Without this, a worker that is blocked on its
@@ -148,7 +141,6 @@ impl AsyncRead for TrackedStream {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         if buffer.filled().len() > before {
-            self.progress.has_received.store(true, Relaxed);
             return Poll::Ready(Ok(()));
         }
 

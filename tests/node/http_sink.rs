@@ -1,6 +1,7 @@
 //! The HTTP sink against real servers: the request that it sends, the outcome of each response, and the egress policy.
 
 mod auth;
+mod dropped_connection;
 mod early_response;
 mod proxy;
 mod response_body;
@@ -655,17 +656,26 @@ mod connections {
     }
 
     #[tokio::test]
-    async fn one_that_closes_while_a_request_is_on_its_way_costs_no_attempt() {
+    async fn a_request_that_was_written_is_not_sent_again_within_its_attempt() {
         let timed_out = "HTTP/1.1 408 x\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
         // Closing with unread input sends a reset, and closing without any a FIN.
-        for (read_bytes, last_words) in [(1, ""), (4096, ""), (4096, timed_out)] {
+        for (read_bytes, last_words, reason) in [
+            (1, "", "connection reset by"),
+            (4096, "", "closed the connection without an answer"),
+            (4096, "HTTP/1.1 2", "closed the connection without an answer"),
+            (4096, timed_out, "worker answered 408"),
+        ] {
             let (listener, sink) = listening().await;
             let mut stream = delivered(&listener, &sink, 10).await;
+            // Another request would fail for another reason.
+            drop(listener);
             let close = async move {
                 let _ = stream.read(&mut vec![0; read_bytes]).await;
                 let _ = stream.write_all(last_words.as_bytes()).await;
             };
-            tokio::join!(delivered(&listener, &sink, 10), close);
+            let again = delivery(hook());
+            let (outcome, ()) = tokio::join!(sink.deliver(&again), close);
+            assert!(matches!(&outcome, Outcome::Retry(why) if why.contains(reason)), "{outcome:?}");
         }
     }
 
@@ -682,28 +692,13 @@ mod connections {
     }
 
     #[tokio::test]
-    async fn a_request_is_not_resent_once_its_response_has_begun() {
-        let (listener, sink) = listening().await;
-        let mut stream = delivered(&listener, &sink, 10).await;
-        let address = listener.local_addr().unwrap();
-        let break_off = async move {
-            assert_ne!(stream.read(&mut [0; 4096]).await.unwrap(), 0);
-            stream.write_all(b"HTTP/1.1 2").await.unwrap();
-        };
-        let again = delivery(hook());
-        let (outcome, ()) = tokio::join!(sink.deliver(&again), break_off);
-        let reason = format!("{address} closed the connection without an answer");
-        assert_eq!(outcome, Outcome::Retry(reason));
-    }
-
-    #[tokio::test]
     async fn an_idle_one_is_closed_and_so_is_the_next() {
         let (listener, sink) = listening().await;
         for _ in 0..2 {
             let mut stream = delivered(&listener, &sink, 10).await;
             tokio::task::yield_now().await;
             pause();
-            advance(Duration::from_secs(4)).await;
+            advance(Duration::from_secs(1)).await;
             resume();
             let closed = timeout(Duration::from_secs(60), stream.read(&mut [0])).await;
             assert_eq!(closed.unwrap().unwrap(), 0);

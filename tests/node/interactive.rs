@@ -77,7 +77,7 @@ async fn a_hook_that_bolt_declines_ends_quietly_and_send_shows_any_other_404() {
     assert!(send_command(&node).await.out.starts_with("502"));
     node.drained().await;
     assert_eq!((worker.seen().len(), node.counter("dead").await), (2, 0));
-    // On the idle connection of the event, a command would be sent again if the handler closed it.
+    // On the idle connection of the event, a command would fail if the handler closed it.
     assert_eq!(worker.connections(), 2);
 
     until("send shows the rejection", async || {

@@ -73,12 +73,20 @@ pub struct AttemptTerms<'a> {
     pub keeps_history: bool,
     /// Set for the sink of a source's `reply`, which returns the complete response after a success.
     pub reply: Option<ReplyTerms>,
+    /// The attempt must not use an idle connection, which the receiver may be closing.
+    pub needs_new_connection: bool,
 }
 
 impl AttemptTerms<'_> {
     /// Returns the terms of an attempt that has nothing but a deadline.
     pub const fn until(deadline: Instant) -> Self {
-        Self { deadline, claim: None, keeps_history: false, reply: None }
+        Self {
+            deadline,
+            claim: None,
+            keeps_history: false,
+            reply: None,
+            needs_new_connection: false,
+        }
     }
 }
 

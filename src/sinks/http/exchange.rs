@@ -41,14 +41,14 @@ impl HttpSink {
         attempt: &mut HttpAttempt<'_>,
     ) -> SendResult {
         let deadline = attempt.deadline;
-        let must_run_once = attempt.must_run_once();
+        let needs_new_connection = attempt.contact.needs_new_connection || attempt.must_run_once();
         let opened = attempt.contact.opened.take();
         let sending = async {
             if let Some(OpenConnection(mut connection)) = opened {
                 let response = connection.send(build()).await.map_err(|failure| failure.error)?;
                 Ok((response, *connection))
-            } else if must_run_once {
-                self.pool.send_once(&build).await
+            } else if needs_new_connection {
+                self.pool.send_on_new(&build).await
             } else {
                 self.pool.send(&build).await
             }

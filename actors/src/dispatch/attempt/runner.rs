@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use ractor::ActorRef;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use self::slot::run_slot;
@@ -31,6 +32,7 @@ use crate::dispatch::rows::targets::{SinkTarget, SinkTargets};
 use crate::dispatch::rows::timing::Timing;
 use crate::dispatch::shares::SinkPace;
 use crate::dispatch::{DispatchMsg, canary};
+use crate::lifetimes::Lifetimes;
 use crate::model::ids::{DEFAULT_TENANT, TenantOrd};
 use crate::model::keys::{ClaimedKey, LaneKey};
 use crate::model::reply::WorkerReply;
@@ -86,6 +88,7 @@ pub(crate) struct AttemptRunnerArgs {
     pub(crate) waiting: WaitingRequests,
     pub(crate) tallies: Tallies,
     pub(crate) timeouts: AttemptTimeouts,
+    pub(crate) lifetimes: watch::Receiver<Lifetimes>,
     pub(crate) keeps_history: bool,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) events: Arc<dyn Events>,
@@ -112,6 +115,7 @@ struct SharedRunner {
     inner: Mutex<RunnerState>,
     tallies: Tallies,
     timeouts: AttemptTimeouts,
+    lifetimes: watch::Receiver<Lifetimes>,
     keeps_history: bool,
     clock: Arc<dyn Clock>,
     events: Arc<dyn Events>,
@@ -132,6 +136,7 @@ impl AttemptRunner {
             waiting,
             tallies,
             timeouts,
+            lifetimes,
             keeps_history,
             clock,
             events,
@@ -152,6 +157,7 @@ impl AttemptRunner {
             inner,
             tallies,
             timeouts,
+            lifetimes,
             keeps_history,
             clock,
             events,
@@ -194,15 +200,15 @@ impl AttemptRunner {
         let inner = self.shared.inner();
         let is_wanted = |job: &DeliveryJob| job.claimed.key() == claim;
         if inner.scheduler.is_queued(&target.limits_key, is_wanted) {
-            inner.wait_of_sink(target, claim.tenant)
+            inner.wait_in_queue(target, claim.tenant, is_wanted)
         } else {
             inner.scheduler.wait_of_interactive(&target.limits_key, is_wanted, Instant::now())
         }
     }
 
-    /// Returns the wait of a tenant's queued jobs for this sink.
+    /// Returns the wait of a row that is behind its tenant's queued jobs for this sink.
     pub(crate) fn wait_of_sink(&self, target: &SinkTarget, tenant: TenantOrd) -> Option<Wait> {
-        self.shared.inner().wait_of_sink(target, tenant)
+        self.shared.inner().wait_in_queue(target, tenant, |_| false)
     }
 
     /// Counts a row that a claim has held.
@@ -443,11 +449,16 @@ impl RunnerState {
         }
     }
 
-    fn wait_of_sink(&self, target: &SinkTarget, tenant: TenantOrd) -> Option<Wait> {
+    fn wait_in_queue(
+        &self,
+        target: &SinkTarget,
+        tenant: TenantOrd,
+        is_wanted: impl Fn(&DeliveryJob) -> bool,
+    ) -> Option<Wait> {
         if self.stopping {
             return Some(Hold::Stopping.into());
         }
-        self.scheduler.wait_of_queue(&target.limits_key, tenant, Instant::now())
+        self.scheduler.wait_of_queue(&target.limits_key, tenant, is_wanted, Instant::now())
     }
 
     fn is_idle_with_backlog(&self) -> bool {

@@ -46,6 +46,13 @@ struct TenantTurn {
     left: u32,
 }
 
+impl TenantTurn {
+    /// The items that a tenant with this weight starts in its next `turns` turns.
+    fn items_in(self, turns: usize, weight: u32) -> usize {
+        turns.checked_sub(1).map_or(0, |later| self.left as usize + later * weight as usize)
+    }
+}
+
 /// An item with its place in its tenant's order. A lower rank starts earlier.
 #[derive(Debug)]
 struct RankedItem<T> {
@@ -139,6 +146,27 @@ impl<T: Schedulable> SinkQueue<T> {
             .filter_map(|(tenant, queue)| Some((*tenant, &queue.items.front()?.item)))
     }
 
+    /// The number of items that start before the tenant's item that matches `is_wanted`. Without a match, it counts for an item
+    /// that the tenant adds now.
+    pub(super) fn count_before(&self, tenant: TenantOrd, is_wanted: impl Fn(&T) -> bool) -> usize {
+        let Some(own) = self.by_tenant.get(&tenant) else { return 0 };
+        let Some(own_turn) = self.turns.iter().position(|turn| turn.tenant == tenant) else {
+            return 0;
+        };
+        let index = own.items.iter().take_while(|ranked| !is_wanted(&ranked.item)).count();
+
+        // Each turn that the tenant completes before that item gives every other tenant a turn.
+        let after_first_turn = index.checked_sub(self.turns[own_turn].left as usize);
+        let rounds = after_first_turn.map_or(0, |items| 1 + items / own.weight as usize);
+        let others = self.turns.iter().enumerate().filter(|(at, _)| *at != own_turn);
+        let of_others = others.filter_map(|(at, turn)| {
+            let queue = self.by_tenant.get(&turn.tenant)?;
+            let turns = rounds + usize::from(at < own_turn);
+            Some(turn.items_in(turns, queue.weight).min(queue.items.len()))
+        });
+        index + of_others.sum::<usize>()
+    }
+
     pub(super) fn push(&mut self, item: T, tenant: TenantOrd, weight: u32) {
         let of_tenant = self.by_tenant.entry(tenant).or_insert_with(|| {
             self.turns.push_back(TenantTurn { tenant, left: weight });
@@ -213,5 +241,40 @@ impl<T: Schedulable> SinkQueue<T> {
         self.turns.retain(|turn| self.by_tenant.contains_key(&turn.tenant));
         self.len -= extracted.len();
         extracted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::ids::Seq;
+
+    struct Numbered(u64);
+
+    impl Schedulable for Numbered {
+        fn candidate(&self) -> AttemptCandidate {
+            AttemptCandidate { seq: Seq(self.0), attempts: 0, gives_way: false, member: None }
+        }
+
+        fn policy(&self) -> SinkPolicy {
+            SinkPolicy::default()
+        }
+    }
+
+    #[test]
+    fn the_count_before_an_item_is_its_place_in_the_order_of_the_starts() {
+        let mut queue = SinkQueue::new();
+        let tenant_of = |number: u64| [1, 2, 2, 3, 2, 1][usize::try_from(number % 6).unwrap()];
+        for number in 0..30 {
+            queue.push(Numbered(number), TenantOrd(tenant_of(number)), tenant_of(number));
+        }
+        // The second of these leaves a turn unfinished.
+        queue.pop(|_, _| true);
+        queue.pop(|_, _| true);
+
+        let count = |number| queue.count_before(TenantOrd(tenant_of(number)), |it| it.0 == number);
+        let counts: BTreeMap<_, _> = (0..30).map(|number| (number, count(number))).collect();
+        let starts = std::iter::from_fn(|| queue.pop(|_, _| true));
+        assert_eq!(Vec::from_iter(starts.map(|(_, item)| counts[&item.0])), Vec::from_iter(0..28));
     }
 }

@@ -13,6 +13,7 @@ use crate::model::failure_cause::FailureCause;
 use crate::model::keys::LaneKey;
 use crate::model::ops::Claimed;
 use crate::model::pull::QueueId;
+use crate::model::retry::Retries;
 use crate::ports::{Delivery, Outcome};
 use crate::spans;
 
@@ -57,6 +58,18 @@ impl DeliveryJob {
     /// Whether the worker's response is meant for the provider.
     pub(crate) fn has_reply(&self) -> bool {
         self.target.replies() && self.row.replay.is_none()
+    }
+
+    /// A request on an idle connection fails if the worker is just closing that. This must not make a dead letter of a last
+    /// attempt, and must not happen to a row twice in a row, because its waits would grow. Some servers close with a 408.
+    pub(crate) fn needs_new_connection(&self, node_retries: Retries) -> bool {
+        let max_attempts = self.target.policy.retries(node_retries).backoff.max_attempts;
+        let is_last = self.row.attempts.saturating_add(1) >= max_attempts;
+        let was_closed = matches!(
+            self.row.error.as_deref().map(FailureCause::of_reason),
+            Some(FailureCause::BrokenResponse | FailureCause::Response { status: 408, .. })
+        );
+        is_last || was_closed
     }
 
     /// Whether the body has to be checked in before the attempt.

@@ -160,6 +160,7 @@ impl DispatchState {
             tallies: args.sources.tallies().clone(),
             scheduler: Scheduler::new(slot_limits(config), BreakerPolicy::new(config)),
             timeouts: rules.timeouts,
+            lifetimes: args.lifetimes.clone(),
             keeps_history: args.store.keeps_history,
             clock: Arc::clone(&clock),
             events: Arc::clone(&args.events),

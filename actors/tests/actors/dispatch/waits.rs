@@ -277,6 +277,26 @@ const CASES: &[Case] = &[
         ..BASE
     },
     Case {
+        configure: |world| limit_rate(world, 0.05),
+        steps: &[Send(4), Sleep(18_000)],
+        sentence: Some(
+            "Waits at least 42 seconds more for the sink's `rate_limit` of 3 per minute.",
+        ),
+        ..BASE
+    },
+    // The last hook is not claimed. Its wait counts the three in flight, and lacks the two others in the store.
+    Case {
+        configure: |world| {
+            limit_rate(world, 0.05);
+            world.dispatch.max_inflight = 3;
+        },
+        steps: &[Send(7), Sleep(18_000)],
+        sentence: Some(
+            "Waits at least 62 seconds more for the sink's `rate_limit` of 3 per minute.",
+        ),
+        ..BASE
+    },
+    Case {
         configure: start_slowly,
         steps: &[Do(hang), Send(20), MOMENT],
         sentence: Some(

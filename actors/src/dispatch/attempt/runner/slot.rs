@@ -130,6 +130,7 @@ async fn attempt(shared: &SharedRunner, started: StartedItem<DeliveryJob>, timer
         claim: claim.as_deref(),
         keeps_history: shared.keeps_history,
         reply,
+        needs_new_connection: job.needs_new_connection(shared.lifetimes.borrow().retry),
     };
 
     // A sink that panics fails only this attempt. Otherwise the task's failure would restart the actor.

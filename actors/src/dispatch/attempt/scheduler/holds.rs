@@ -1,5 +1,7 @@
 //! Reports the rule that keeps the queued items of a sink from starting. It changes nothing.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::{Schedulable, Scheduler};
@@ -23,10 +25,27 @@ impl<K: Clone + Ord, T: Schedulable> Scheduler<K, T> {
         self.sinks.get(key).filter(|_| is_waiting)?.interactive_hold(self.limits, now)
     }
 
-    /// Returns the wait of a tenant at a sink that has queued items. It applies the rules in the order of [`Self::start`].
-    pub(crate) fn wait_of_queue(&self, key: &K, tenant: TenantOrd, now: Instant) -> Option<Wait> {
+    /// Returns the wait of a tenant's item at a sink that has queued items. It applies the rules in the order of [`Self::start`].
+    /// If no queued item matches `is_wanted`, the wait is that of an item behind them.
+    pub(crate) fn wait_of_queue(
+        &self,
+        key: &K,
+        tenant: TenantOrd,
+        is_wanted: impl Fn(&T) -> bool,
+        now: Instant,
+    ) -> Option<Wait> {
         let sink = self.sinks.get(key).filter(|sink| sink.queue.len() > 0)?;
         let own_wait = sink.hold(self.limits, now);
+
+        // That wait ends for the next item only. The burst is used up, so each further item waits for one more interval.
+        if let Some(Wait { hold: hold @ Hold::RateLimit, until: Some(next) }) = own_wait
+            && let Some(limit) = sink.governor.pacer.policy.rate_limit
+        {
+            let earlier = sink.queue.count_before(tenant, is_wanted) as u64;
+            return Some(
+                hold.until(next + Duration::from_nanos(limit.one().saturating_mul(earlier))),
+            );
+        }
         if own_wait.is_some() || sink.is_pipelined {
             return own_wait;
         }
