@@ -10,16 +10,17 @@ use super::Admin;
 use super::resend::excluded;
 use crate::api::ApiError;
 use crate::api::replays::{Replay, ReplayFilter, ReplayList};
-use crate::dispatch::SinkRef;
+use crate::dispatch::{Pauses, SinkRef};
 use crate::history::SearchScope;
 use crate::model::filter::HookFilter;
 use crate::model::ids::HookId;
+use crate::model::pause::PauseKey;
 use crate::model::replay::{
     InvalidField, JobChange, JobKind, JobRequest, MAX_LIVE_JOBS, NumberOrText, ReplayJob,
 };
 use crate::replay::{
-    Created, Exclusion, JobView, ReplayError, ResendInputs, ResendPlan, SearchCriteria,
-    StillWaiting, draft_job, plan_resend, take_retried,
+    Created, Exclusion, JobDeliveries, JobView, ReplayError, ResendInputs, ResendPlan,
+    SearchCriteria, StillWaiting, draft_job, plan_resend, take_retried,
 };
 use crate::sources::Found;
 
@@ -202,6 +203,21 @@ impl Admin {
         Ok(describe(self.replays.get(job_id(id)?)?))
     }
 
+    /// Clears the counts of waits for a paused sink in each job whose sources no longer have one. A job has counted them when it
+    /// queued its hooks, and they stay as they are if the store cannot be read.
+    pub async fn clear_ended_pauses(&self, jobs: &mut [Replay]) {
+        let Ok(pauses) = Pauses::read(&self.store).await else { return };
+        for job in jobs {
+            let source_id = job.filter.source_id.as_ref();
+            let applies =
+                |id: &String| id == PauseKey::DESTINATIONS || source_id.is_none_or(|own| own == id);
+            if !pauses.sources().any(applies) {
+                job.paused_deliveries = job.paused_deliveries.and(Some(0));
+                job.still_waiting = job.still_waiting.map(|it| StillWaiting { pause: 0, ..it });
+            }
+        }
+    }
+
     /// Pauses, resumes or cancels a job, or changes its pace.
     ///
     /// # Errors
@@ -235,7 +251,9 @@ fn job_id(text: &str) -> Result<HookId, ApiError> {
 fn describe(view: JobView) -> Replay {
     let JobView { mut job, waiting } = view;
     let retried = take_retried(&mut job.counts);
-    let still_waiting = StillWaiting::take_from(&mut job.counts);
+    let deliveries = JobDeliveries::take_from(&mut job.counts);
+    let still_waiting =
+        StillWaiting::take_from(&mut job.counts).remaining(&job.counts, deliveries, retried);
     let is_resend = job.kind == JobKind::Resend;
 
     let waiting = waiting.map(|(wait, error)| match error {
@@ -255,6 +273,8 @@ fn describe(view: JobView) -> Replay {
         finished_at: job.finished_at_ms,
         unit: job.kind.unit(),
         counts: job.counts,
+        queued_deliveries: deliveries.queued,
+        paused_deliveries: job.kind.has_search().then_some(deliveries.paused),
         retried: is_resend.then_some(retried),
         still_waiting: is_resend.then_some(still_waiting),
         waiting,

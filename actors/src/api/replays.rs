@@ -161,11 +161,17 @@ pub struct Replay {
     pub created_at: u64,
     pub updated_at: u64,
     pub finished_at: Option<u64>,
-    /// The unit of `moved` and `skipped`.
+    /// The unit of `moved`, `skipped` and `still_waiting`. `delivered` and `dead` count deliveries.
     #[serde(default)]
     pub unit: Unit,
     #[serde(flatten)]
     pub counts: JobCounts,
+    /// The deliveries that it has queued, of which `delivered` and `dead` have ended. A hook has one for each of its sinks.
+    #[serde(default)]
+    pub queued_deliveries: u64,
+    /// Only for the kinds `resend` and `search`: those that it has queued for a paused sink, and that still wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_deliveries: Option<u64>,
     /// Only for the kind `resend`: the waiting deliveries that it has made due. No other count has them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retried: Option<u64>,

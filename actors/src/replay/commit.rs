@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::ReplayerArgs;
+use super::deliveries::JobDeliveries;
 use crate::model::envelope::Envelope;
 use crate::model::ids::HookId;
 use crate::model::replay::{JobCounts, ReplayJob, SkipReason};
@@ -82,7 +83,7 @@ impl JobStep {
         let counts: &mut JobCounts = &mut self.job.counts;
         match outcome {
             HookOutcome::Moved { deliveries } => {
-                counts.moved += 1;
+                JobDeliveries { queued: deliveries, paused: 0 }.add_hook_to(counts);
                 self.deliveries += deliveries;
             }
             HookOutcome::Skipped(reason) => counts.skip(reason, 1),

@@ -18,6 +18,7 @@
 //! * **Supervised by:** `services`, one_for_one. Running jobs continue from their stored cursors.
 
 mod commit;
+mod deliveries;
 mod handle;
 mod jobs;
 mod kinds;
@@ -35,6 +36,7 @@ use std::sync::Arc;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
 pub(crate) use commit::{Exclusion, source_of};
+pub(crate) use deliveries::JobDeliveries;
 pub(crate) use handle::Created;
 pub(crate) use handle::draft_job;
 pub use handle::{JobView, ReplayError, ReplayHandle};

@@ -36,8 +36,10 @@ const COLUMNS: &[&str] = &[
     "unit",
     "moved",
     "skipped",
+    "queued_deliveries",
     "delivered",
     "dead",
+    "paused_deliveries",
     "filter",
 ];
 

@@ -1,5 +1,7 @@
 //! Admin routes for replay jobs, and for sending one hook again.
 
+use std::slice::from_mut;
+
 use ankusa_actors::admin::{RedeliveryOptions, StartedReplay};
 use ankusa_actors::api::ApiError;
 use ankusa_actors::api::hooks::HookLookup;
@@ -83,16 +85,22 @@ async fn check_names(api: &Api, headers: &HeaderMap, job: &JobRequest) -> Result
 }
 
 async fn list(api: Api, _: ApiRequest<ListReplays>) -> Handled<ListReplays> {
-    Ok(Reply::json(api.admin.replays()?))
+    let mut list = api.admin.replays()?;
+    api.admin.clear_ended_pauses(&mut list.replays).await;
+    Ok(Reply::json(list))
 }
 
 async fn show(api: Api, request: ApiRequest<GetReplay>) -> Handled<GetReplay> {
-    Ok(Reply::json(api.admin.replay_job(&request.path.id)?))
+    let mut job = api.admin.replay_job(&request.path.id)?;
+    api.admin.clear_ended_pauses(from_mut(&mut job)).await;
+    Ok(Reply::json(job))
 }
 
 async fn update(api: Api, request: ApiRequest<UpdateReplay>) -> Handled<UpdateReplay> {
     let change = JobChange::read(&read_json(request.body).await?)?;
-    Ok(Reply::json(api.admin.update_replay(&request.path.id, &change).await?))
+    let mut job = api.admin.update_replay(&request.path.id, &change).await?;
+    api.admin.clear_ended_pauses(from_mut(&mut job)).await;
+    Ok(Reply::json(job))
 }
 
 async fn resend(api: Api, request: ApiRequest<ResendHook>) -> Handled<ResendHook> {

@@ -38,8 +38,20 @@ async fn resend(node: &TestNode, options: &str) -> Value {
 
     let queued = plan["replay"].as_u64().unwrap() + plan["copy"].as_u64().unwrap();
     assert_eq!(
-        [&json!(queued), &plan["retry"], &plan["skipped_by"], &plan["still_waiting"]],
-        [&job["moved"], &job["retried"], &job["skipped_by"], &job["still_waiting"]],
+        [
+            &json!(queued),
+            &plan["queued_deliveries"],
+            &plan["retry"],
+            &plan["skipped_by"],
+            &plan["still_waiting"]
+        ],
+        [
+            &job["moved"],
+            &job["queued_deliveries"],
+            &job["retried"],
+            &job["skipped_by"],
+            &job["still_waiting"]
+        ],
     );
     job
 }
@@ -125,4 +137,40 @@ async fn an_undecided_hook_never_enters_a_pull_queue() {
     let node = TestNode::start(json!({"pull": pull, "sources": {"demo": {"sinks": [sink]}}})).await;
     dead_letters(&node, &["<ref>wip</ref>"]).await;
     assert_eq!(node.admin("/v1/dlq").await.value()["entries"][0]["reason_class"], "filter");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_job_counts_the_deliveries_of_two_sinks_and_those_that_a_pause_still_holds() {
+    let handlers = Handlers::start(Arc::default()).await;
+    let sinks = || ["app", "audit"].map(|name| handlers.sink("demo", name, 422));
+    let node = start(json!({"demo": {"sinks": sinks()}}), true).await;
+
+    // Two hooks have dead letters, and the third gets copies.
+    node.accepted(b"1").await;
+    node.accepted(b"2").await;
+    until("the dead letters", async || (node.counter("dead").await == 4).then_some(())).await;
+    handlers.repair();
+    node.accepted(b"3").await;
+    settle(&node).await;
+
+    ctl(&node, "sinks pause --source demo --sink audit").await;
+    let path = format!("/v1/replays/{}", resend(&node, "--since 1h").await["id"].as_str().unwrap());
+    let counts_after = async |delivered: u64| {
+        let read = async || {
+            Some(node.admin(&path).await.value()).filter(|it| it["delivered"] == delivered)
+        };
+        let job = until("the deliveries", read).await;
+        json!([
+            job["moved"],
+            job["still_waiting"]["pause"],
+            job["queued_deliveries"],
+            job["paused_deliveries"]
+        ])
+    };
+    assert_eq!(counts_after(3).await, json!([3, 3, 6, 3]));
+
+    // The pause has ended, although its deliveries fail again.
+    handlers.sink("demo", "audit", 500);
+    ctl(&node, "sinks resume --source demo --sink audit").await;
+    assert_eq!(counts_after(3).await, json!([3, 0, 6, 0]));
 }

@@ -9,6 +9,7 @@ use super::decision::{
     CopyReason, HookState, LeaveReason, ResendAction, ResendRules, SinkDecision,
 };
 use crate::model::replay::{JobCounts, ReplayJob};
+use crate::replay::deliveries::JobDeliveries;
 
 /// The name in `skipped_by` of a hook that its sink gets anyway, or has just got.
 const STILL_QUEUED: &str = "still_queued";
@@ -86,6 +87,23 @@ impl StillWaiting {
         }
     }
 
+    /// Leaves out the waits that have ended. `deliveries` are those of the job with these counts, which has made `retried` others due.
+    pub(crate) fn remaining(
+        self,
+        counts: &JobCounts,
+        deliveries: JobDeliveries,
+        retried: u64,
+    ) -> Self {
+        let unfinished = deliveries.queued - counts.delivered - counts.dead;
+        let left_in_pause =
+            counts.skipped_by.get(LeaveReason::Paused.as_str()).copied().unwrap_or(0);
+        Self {
+            pause: self.pause.min(deliveries.paused + left_in_pause),
+            rate_limit: self.rate_limit.min(unfinished + retried),
+            ..self
+        }
+    }
+
     /// Removes the stored counts from those of a job.
     pub(crate) fn take_from(counts: &mut JobCounts) -> Self {
         let [delay, pause, rate_limit] =
@@ -117,15 +135,20 @@ impl ResendCounter {
             counts.skip_as(reason);
         }
 
-        let mut is_moved = false;
-        for SinkDecision { action, .. } in decisions {
-            is_moved |=
-                action.queues() || *action == ResendAction::Leave(LeaveReason::SentByThisJob);
+        let mut deliveries = JobDeliveries::default();
+        for decision in decisions {
+            let action = &decision.action;
+            if action.queues() || *action == ResendAction::Leave(LeaveReason::SentByThisJob) {
+                deliveries.queued += 1;
+                deliveries.paused += u64::from(rules.is_paused(hook, &decision.sink));
+            }
             if matches!(action, ResendAction::Retry(_)) && !rules.is_search_job {
                 counts.skip_as(RETRIED);
             }
         }
-        counts.moved += u64::from(is_moved);
+        if deliveries.queued > 0 {
+            deliveries.add_hook_to(counts);
+        }
 
         self.waits(decisions, hook, rules).store_in(counts);
         self.elapsed_ns += SECOND_NS / job.rate.max(1);

@@ -356,7 +356,7 @@ impl ResendRules {
         is_wanted && self.is_paused(hook, &decision.sink)
     }
 
-    fn is_paused(&self, hook: HookState<'_>, sink: &str) -> bool {
+    pub(super) fn is_paused(&self, hook: HookState<'_>, sink: &str) -> bool {
         hook.sink(sink).is_some_and(|sink| self.pauses.paused_at(sink).is_some())
     }
 

@@ -20,6 +20,7 @@ use crate::model::ids::HookId;
 use crate::model::replay::{ReplayJob, SkipReason};
 use crate::ports::KvError;
 use crate::replay::ReplayError;
+use crate::replay::deliveries::JobDeliveries;
 use crate::replay::handle::next_id_ms;
 use crate::replay::search::JobSearch;
 use crate::sources::{Found, SourceSet};
@@ -55,6 +56,9 @@ pub struct ResendPlan {
     pub unchecked: u64,
     /// As in the job: the hooks of `replay` and `copy`.
     pub moved: u64,
+    /// As in the job: the deliveries of those hooks.
+    #[serde(default)]
+    pub queued_deliveries: u64,
     /// As in the job: the waiting deliveries of the hooks of `retry`.
     pub retried: u64,
     /// As in the job.
@@ -164,6 +168,7 @@ impl Planner<'_> {
         plan.moved = job.counts.moved;
         plan.retried = take_retried(&mut job.counts);
         plan.still_waiting = StillWaiting::take_from(&mut job.counts);
+        plan.queued_deliveries = JobDeliveries::take_from(&mut job.counts).queued;
         plan.skipped_by = job.counts.skipped_by;
         plan.paused = plan.still_waiting.pause > 0;
 

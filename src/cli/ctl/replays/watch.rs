@@ -79,7 +79,7 @@ pub(super) async fn follow(
         ));
     }
 
-    let delivered = label_unfinished(&job.counts, &id).filter(|_| !json);
+    let delivered = label_unfinished(&job.counts, job.queued_deliveries, &id).filter(|_| !json);
     let printed =
         render::print(&StoppedJob { job: &job, missing, delivered }, OutputShape::Facts, json);
 
@@ -120,10 +120,10 @@ pub(in crate::cli::ctl) async fn wait_for_job(
     Ok(job)
 }
 
-/// A job is done once its deliveries are queued, so its count of delivered hooks can still rise.
-fn label_unfinished(counts: &JobCounts, id: &str) -> Option<String> {
-    let JobCounts { moved, delivered, dead, .. } = *counts;
-    if delivered + dead >= moved {
+/// A job is done once its deliveries are queued, so its count of those delivered can still rise.
+fn label_unfinished(counts: &JobCounts, queued: u64, id: &str) -> Option<String> {
+    let JobCounts { delivered, dead, .. } = *counts;
+    if delivered + dead >= queued {
         return None;
     }
     Some(format!("{delivered} so far; for the current count: ankusa ctl replays show {id}"))
@@ -185,10 +185,10 @@ mod tests {
 
     #[test]
     fn a_count_of_deliveries_that_can_still_rise_is_labelled() {
-        for (delivered, is_labelled) in [(0, true), (1, false)] {
+        for (delivered, is_labelled) in [(1, true), (2, false)] {
             let counts = JobCounts { moved: 1, delivered, ..JobCounts::default() };
             assert_eq!(
-                label_unfinished(&counts, "7").is_some_and(|it| it.contains("so far")),
+                label_unfinished(&counts, 2, "7").is_some_and(|it| it.contains("so far")),
                 is_labelled
             );
         }

@@ -243,10 +243,14 @@ pub(super) async fn run(
 fn result_text(job: &Replay) -> String {
     let waiting = job.still_waiting.and_then(waiting_text);
     let error = job.error.as_deref().map(printable);
+    let mut queued = counted(job.counts.moved, "hook");
+    if job.queued_deliveries > job.counts.moved {
+        queued += &format!(" ({} deliveries)", job.queued_deliveries);
+    }
     format!(
         "Retrying {} now, and queued {} again. For the results, run: ankusa ctl status\n{}{}",
         waiting_deliveries(job.retried.unwrap_or(0)),
-        counted(job.counts.moved, "hook"),
+        queued,
         waiting.map(|causes| format!("Still waiting: {causes}.\n")).unwrap_or_default(),
         error.map(|error| format!("The job reports: {error}\n")).unwrap_or_default()
     )
