@@ -101,7 +101,7 @@ async fn a_source_a_time_and_a_limit_narrow_the_list_and_not_the_total() {
     assert_eq!(reasons(&list(&node, none, 100).await), Vec::<&str>::new());
     assert_eq!(
         list(&node, Selection::default(), 0).await,
-        DeadLetters { total: 6, entries: vec![], next: None }
+        DeadLetters { is_total_partial: false, total: 6, entries: vec![], next: None }
     );
     stop(node).await;
 }
