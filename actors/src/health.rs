@@ -55,6 +55,7 @@ mod silence;
 mod sinks;
 mod skips;
 mod sources;
+mod steps;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
 mod verification;

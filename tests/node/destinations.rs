@@ -249,7 +249,7 @@ async fn the_wrong_secret_of_one_customer_is_a_warning_and_those_of_many_page() 
     assert!(incident["effects"].to_string().contains("Owner: the tenant a."), "{incident}");
     let next = incident["next"].as_str().unwrap();
     assert!(
-        next.contains("`ankusa ctl sources patch a in FILE`") && !next.contains("reload"),
+        next.contains("run `ankusa ctl sources patch a in FILE`") && !next.contains("reload"),
         "{next}"
     );
     fail_until(&["a", "b", "c"], "critical").await;

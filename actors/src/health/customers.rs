@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::dependencies::Dependency;
 use super::findings::{Finding, Severity};
+use super::words::shell_word;
 use super::{Health, Kind};
 use crate::model::ids::DEFAULT_TENANT;
 
@@ -49,24 +50,28 @@ impl Health {
             }
         }
     }
-}
 
-impl Finding {
     /// Puts the command that applies a repair into the step. `{apply}` follows a change of the source, and `{apply_sink}` one of a
     /// key that the sink's destination has, if it [refers to one](super::SinkStatus::destination_name).
-    pub(super) fn name_way_to_apply(&mut self, has_destination: bool) {
-        let step = self.step();
+    pub(super) fn name_way_to_apply(&self, finding: &mut Finding, has_destination: bool) {
+        let step = finding.step();
         if !step.contains("{apply") {
             return;
         }
 
-        let of_source = match runtime_source(&self.key.source_id) {
-            Some((tenant, name)) => {
-                &format!("apply that with `ankusa ctl sources patch {tenant} {name} FILE`")
-            }
-            None => RELOAD,
+        let of_source = self.way_to_apply(&finding.key.source_id);
+        let of_sink = if has_destination { RELOAD } else { &of_source };
+        finding.next(step.replace("{apply}", &of_source).replace("{apply_sink}", of_sink));
+    }
+
+    fn way_to_apply(&self, source_id: &str) -> String {
+        let Some((tenant, name)) = runtime_source(source_id) else { return RELOAD.to_owned() };
+        let verb = match self.source(source_id) {
+            Some(_) => "patch",
+            // A patch needs a source that exists and is readable.
+            None if self.has_source_store => "put",
+            None => return RELOAD.to_owned(),
         };
-        let of_sink = if has_destination { RELOAD } else { of_source };
-        self.next(step.replace("{apply}", of_source).replace("{apply_sink}", of_sink));
+        format!("run `ankusa ctl sources {verb} {} {} FILE`", shell_word(tenant), shell_word(name))
     }
 }

@@ -394,7 +394,10 @@ impl Health {
             sinks.map(|sink| ((&*sink.source_id, &*sink.sink_id), sink)).collect();
         for finding in open {
             let sink = sinks.get(&(&*finding.key.source_id, finding.sink_id())).copied();
-            finding.name_way_to_apply(sink.is_some_and(|sink| sink.destination_name.is_some()));
+            self.name_way_to_apply(
+                finding,
+                sink.is_some_and(|sink| sink.destination_name.is_some()),
+            );
             self.name_dependency(finding, sink);
         }
     }

@@ -162,10 +162,9 @@ fn waiting_hooks(findings: &[Finding]) -> Option<WaitingHooks> {
 fn describe_waiting(waiting: WaitingHooks) -> String {
     let WaitingHooks { count: hooks, retried_until_ms } = waiting;
     let end = match retried_until_ms {
-        Some(at_ms) => format!(
-            "at least {}",
-            format_instant(at_ms - at_ms % MINUTE_MS).replace(":00.000Z", "Z")
-        ),
+        Some(at_ms) => {
+            format!("at least {}", format_instant(at_ms - at_ms % MINUTE_MS).replace(".000Z", "Z"))
+        }
         None => "the attempts run out".to_owned(),
     };
     format!(

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::findings::{Finding, Findings, Note, Severity};
 use super::kinds::{Grouping, Kind};
+use super::steps::join_steps;
 use super::words::{count, singular_or};
 
 /// The number of subjects of one kind that are named.
@@ -138,15 +139,7 @@ pub(super) fn steps(findings: &[Finding]) -> String {
         if is_of_one_sink { step } else { step.replace(&own_retry, "--outcome retrying") }
     };
 
-    let mut steps = String::new();
-    for step in named.into_iter().map(step_of) {
-        for sentence in step.split_inclusive(". ").map(str::trim_end) {
-            if !steps.contains(sentence) {
-                steps.extend([sentence, " "]);
-            }
-        }
-    }
-    steps.trim_end().to_owned()
+    join_steps(named.into_iter().map(step_of))
 }
 
 /// Returns a sentence for each different note of the first findings of each kind, unless `title` has its text.

@@ -155,7 +155,7 @@ kinds! {
     PeersDiffer "peers_differ", "sinks", "sources", Own, Own,
         "Give every node the same file and secrets, and run `ankusa ctl reload` on each.";
     SourceUnreadable "source_unreadable", "sinks", "", Sources("unreadable"), Source,
-        "Restore the key of its secrets, or replace the source.";
+        "Restore the key of its secrets, or define the source again and {apply}.";
     SourceMisconfigured "source_misconfigured", "sinks", "", Sources("misconfigured"), Source, RELOAD;
     SourceStoreDown "source_store_down", "node", "", Own, Own, "Check Redis and source_store.url.";
     KeysFailing "keys_failing", "sinks", "sources", Sources("failing to fetch public keys"), Secret,

@@ -365,7 +365,7 @@ pub(super) fn remedy(health: &Health, source_id: &str, reason: &str) -> (Depende
     let (dependency, repair) = match reason {
         "" => (
             Dependency::Config,
-            "Add or enable the source and run `ankusa ctl reload`, or change the provider's URL. ",
+            "Add or enable the source and {apply}, or change the provider's URL. ",
         ),
         "unknown" | "response_timeout" if disk_works && health.intake.is_some() => {
             (Dependency::Log, "")

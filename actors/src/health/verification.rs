@@ -7,8 +7,7 @@ use crate::model::verify::{CUSTOM_SCHEME, ExpectedPart, PartPlace, Verifier};
 const CORRECT_SECRET: &str =
     "Correct the secret, and run `ankusa ctl reload` (or restart, if it is in the environment). ";
 
-const PATCH_SECRET: &str =
-    "Write the right secret in a file, as `verify: {secret: SECRET}`, and {apply}. ";
+const PATCH_SECRET: &str = "Correct the secret, as `verify: {secret: SECRET}`, and {apply}. ";
 
 const CHECK_SCHEME: &str = "If the secret is right, compare the other keys of verify, such as hash, encoding and sig_prefix, with the \
     provider's documentation. ";

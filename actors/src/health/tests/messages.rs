@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{NOW_MS, incident_of, late_sink, list, send};
 use crate::admin::Backlog;
+use crate::dispatch::SinkHealth;
 use crate::dispatch::inspect::failures::FailureSample;
 use crate::health::copies::ArchiveHealth;
 use crate::health::{Health, Incident, Kind, SinkStatus};
@@ -67,6 +68,63 @@ fn the_sinks_of_one_worker_share_one_command() {
 }
 
 #[test]
+fn sinks_that_fail_in_different_ways_have_each_step_once() {
+    let mut health = Health { now_ms: NOW_MS, ..Health::default() };
+    for (sink_id, status, rows, dead) in [("x", 500, 1, 0), ("y", 422, 0, 1), ("z", 422, 0, 1)] {
+        let error = format!("worker answered {status}");
+        let mut sink = SinkStatus {
+            source_id: "a".into(),
+            sink_id: sink_id.into(),
+            kind: "http",
+            destination: Some("w:80".into()),
+            backlog: Some(Backlog { rows, dead, ..Backlog::default() }),
+            health: Some(SinkHealth { consecutive_failures: 1, ..SinkHealth::default() }),
+            ..SinkStatus::default()
+        };
+        sink.failures.waiting = sample(rows, &error);
+        sink.failures.dead = sample(dead, &error);
+        health.sinks.sinks.push(sink);
+    }
+
+    let expected = "Repair the worker, and run `ankusa ctl resend --outcome retrying`. Once the worker accepts them, \
+        run `ankusa ctl resend --outcome dead --source a --sink y`, and run `ankusa ctl resend --outcome dead --source a --sink z`.";
+    assert_eq!(health.evaluate().findings.incidents(|_| true)[0].next, expected);
+}
+
+#[test]
+fn the_step_for_a_runtime_source_names_its_command_and_no_reload() {
+    type Fault = fn(&mut Health);
+    let faults: [(Fault, &str); 4] = [
+        (|health| health.sources[0].is_off = true, "patch"),
+        (|health| health.sources.clear(), "put"),
+        (
+            |health| {
+                health.sources.clear();
+                health.unreadable_sources.push(("acme.in".into(), "no key".into()));
+            },
+            "put",
+        ),
+        (
+            |health| {
+                let quarantined = health.quarantined.entry("acme.in".into()).or_default();
+                quarantined.undelivered = 1;
+                quarantined.commonest_reason = "no_match".into();
+            },
+            "patch",
+        ),
+    ];
+    for (fault, verb) in faults {
+        let mut health = Health { now_ms: NOW_MS, has_source_store: true, ..Health::default() };
+        send(&mut health, ("acme.in", ""), "auuu", 0);
+        fault(&mut health);
+
+        let steps = format!("{:?}", health.evaluate().findings.incidents(|_| true));
+        let command = format!("run `ankusa ctl sources {verb} acme in FILE`");
+        assert!(steps.contains(&command) && !steps.contains("reload"), "{steps}");
+    }
+}
+
+#[test]
 fn only_a_failure_that_the_worker_may_have_caused_is_blamed_on_it() {
     for (error, is_of_worker) in [
         ("transform: json.release.name is undefined", false),
@@ -94,7 +152,8 @@ fn only_a_failure_that_the_worker_may_have_caused_is_blamed_on_it() {
 
 #[test]
 fn an_incident_says_until_when_the_waiting_hooks_are_retried() {
-    for (max_attempts, end) in [(10_000, "at least 1970-01-13T23:59Z"), (5, "the attempts run out")]
+    for (max_attempts, end) in
+        [(10_000, "at least 1970-01-13T23:59:00Z"), (5, "the attempts run out")]
     {
         let mut sink = late_sink();
         sink.failures.waiting = sample(1, "worker answered 500");
