@@ -287,7 +287,7 @@ pub fn text(value: &Value) -> String {
     value.as_str().unwrap().to_owned()
 }
 
-/// Asserts that `actual` is `wanted`, apart from members that a later release adds.
+/// Asserts that `actual` is `wanted`, apart from members that a later release adds, and paths of URLs that it shows.
 pub fn assert_contains(actual: &Value, wanted: &Value) {
     match (actual, wanted) {
         (Value::Object(actual), Value::Object(wanted)) => {
@@ -295,6 +295,9 @@ pub fn assert_contains(actual: &Value, wanted: &Value) {
         }
         (Value::Array(actual), Value::Array(wanted)) if actual.len() == wanted.len() => {
             actual.iter().zip(wanted).for_each(|(actual, wanted)| assert_contains(actual, wanted));
+        }
+        (Value::String(actual), Value::String(wanted)) if wanted.ends_with("/[REDACTED]") => {
+            assert!(actual.starts_with(wanted.trim_end_matches("[REDACTED]")), "{actual}");
         }
         _ => assert_eq!(actual, wanted),
     }

@@ -3,7 +3,7 @@
 //! This is an allowlist, so a new key is a secret until it is added to `SHOWN`.
 
 use serde_json::{Map, Value};
-use url::Url;
+use url::{Host, Url};
 
 use super::sink_spec::broker;
 use crate::model::verify::VerifyType;
@@ -110,11 +110,21 @@ const SHOWN_OF_BROKERS: &[&str] = &[
 const SHOWN_OF_AUTH: &[&str] =
     &["audience", "client_auth", "client_id", "region", "resource", "scopes", "service"];
 
-/// Segments of a sink URL's path that are not redacted, in addition to provider names and those of at most two bytes.
-const SHOWN_SEGMENTS: &[&str] = &[
-    "ankusa", "api", "callback", "event", "events", "hook", "hooks", "inbound", "ingest",
-    "internal", "webhook", "webhooks",
-];
+/// The words of a handler's path that are too common to be a credential, in addition to provider names. Each also counts with
+/// a final `s`.
+const COMMON_WORDS: &str = "account admin ankusa api app auth billing bot callback checkout connect customer deliveries \
+    delivery deploy email endpoint event function handle handler hook http inbound incoming index ingest integration internal \
+    invoice ipn json listener mail message netlify notification notify order paid payload payment php process provider public push \
+    receive receiver refund release rest shop sms status store subscription sync update user voice web webhook worker wp";
+
+/// The most words in a segment that is shown. More may be a passphrase.
+const MAX_SEGMENT_WORDS: usize = 3;
+
+/// From this length on, a run of lowercase letters may be random, unless it is a common word.
+const RANDOM_WORD_BYTES: usize = 12;
+
+/// The ends of host names that only a private network resolves.
+const INTERNAL_DOMAINS: &[&str] = &[".internal", ".local", ".localhost", ".svc"];
 
 /// Receives a value that is not on the allowlist, and the text that is shown in its place.
 type Visit<'a> = &'a mut dyn FnMut(&mut Value, &str);
@@ -158,7 +168,7 @@ fn visit_sink(sink: &mut Value, visit: Visit<'_>) {
     if sink["type"].as_str().is_some_and(|kind| broker::TYPES.contains(&kind)) {
         visit_broker(sink, visit);
     } else if let Value::Object(options) = sink {
-        visit_options(options, |url| with_redacted_path(&redacted_url(url)), visit);
+        visit_options(options, redacted_sink_url, visit);
     } else {
         visit(sink, REDACTED);
     }
@@ -275,26 +285,60 @@ pub fn redacted_url(text: &str) -> String {
     shown
 }
 
-/// Redacts the path of a URL from [`redacted_url`], starting at the first segment that is not a common word. For Slack,
-/// Discord, Zapier and others, the path is the credential, and it can be as short as an ordinary name.
-fn with_redacted_path(url: &str) -> String {
+/// Like [`redacted_url`], and also redacts the path from the first segment that may be a credential.
+fn redacted_sink_url(text: &str) -> String {
+    let host_is_internal = Url::parse(text).is_ok_and(|url| has_internal_host(&url));
+    let url = redacted_url(text);
     let (address, query) = url.split_at(url.find(['?', '#']).unwrap_or(url.len()));
-    let is_common = |segment: &&str| {
-        segment.len() <= 2
-            || SHOWN_SEGMENTS.contains(segment)
-            || VerifyType::ALL.iter().any(|provider| provider.as_str() == *segment)
-    };
 
     /// The scheme, the empty text inside `//`, and the authority.
     const PARTS_BEFORE_PATH: usize = 3;
     let parts: Vec<&str> = address.split('/').collect();
-    let common_segments =
-        parts.iter().skip(PARTS_BEFORE_PATH).copied().take_while(is_common).count();
-    let shown_parts = PARTS_BEFORE_PATH + common_segments;
+    let segments = parts.iter().skip(PARTS_BEFORE_PATH);
+    let shown_segments = segments.take_while(|segment| is_shown(segment, host_is_internal)).count();
+    let shown_parts = PARTS_BEFORE_PATH + shown_segments;
     if shown_parts >= parts.len() {
-        return url.to_owned();
+        return url;
     }
     format!("{}/{REDACTED}{query}", parts[..shown_parts].join("/"))
+}
+
+/// Whether a segment of a sink's path is a few words, such as `stripe-events`, `v2` or `hook.php`.
+///
+/// On a public host these must be common words. For Slack, Zapier, ntfy and others, the path is the credential, and it can look
+/// like an ordinary name.
+fn is_shown(segment: &str, host_is_internal: bool) -> bool {
+    let is_provider = |text: &str| VerifyType::ALL.iter().any(|provider| provider.as_str() == text);
+    let is_common = |word: &str| {
+        COMMON_WORDS.split(' ').any(|common| common == word || common == word.trim_suffix('s'))
+    };
+    let is_version = |word: &str| matches!(word.as_bytes(), [b'v', b'0'..=b'9']);
+    let is_name = |word: &str| {
+        word.len() < RANDOM_WORD_BYTES && word.bytes().all(|byte| byte.is_ascii_lowercase())
+    };
+    let is_shown_word = |word: &str| {
+        is_common(word)
+            || is_provider(word)
+            || is_version(word)
+            || (host_is_internal && is_name(word))
+    };
+
+    let words: Vec<&str> = segment.trim_prefix('.').split(['-', '_', '.']).collect();
+    segment.len() <= 2
+        || is_provider(segment)
+        || (words.len() <= MAX_SEGMENT_WORDS && words.into_iter().all(is_shown_word))
+}
+
+/// Whether the URL leads to this machine or its private network, so that it is of no use from the internet.
+fn has_internal_host(url: &Url) -> bool {
+    match url.host() {
+        Some(Host::Ipv4(address)) => address.is_loopback() || address.is_private(),
+        Some(Host::Ipv6(address)) => address.is_loopback() || address.is_unique_local(),
+        Some(Host::Domain(name)) => {
+            !name.contains('.') || INTERNAL_DOMAINS.iter().any(|domain| name.ends_with(domain))
+        }
+        None => false,
+    }
 }
 
 #[cfg(test)]
@@ -316,6 +360,29 @@ mod tests {
             ("no url at all", "[REDACTED]"),
         ] {
             assert_eq!(redacted_url(url), shown, "{url}");
+        }
+    }
+
+    #[test]
+    fn the_path_of_a_sink_is_shown_until_it_may_be_a_credential() {
+        for (shown, hidden) in [
+            ("https://shop.example/api/v1/orders/stripe-webhook.php", ""),
+            ("https://shop.example/.netlify/functions/payment_notifications/", ""),
+            ("http://127.0.0.1:3000/acme/new-tickets", ""),
+            ("http://app:3000/acme", ""),
+            ("https://app.prod.svc.cluster.local/acme", ""),
+            ("https://shop.example/webhooks/", "acme"),
+            ("https://hooks.slack.com/", "services/T0/B0/token"),
+            ("https://discord.com/api/webhooks/", "123456/token"),
+            ("https://hooks.zapier.com/hooks/", "catch/1/abcdef"),
+            ("https://ntfy.sh/", "mytopic"),
+            ("http://127.0.0.1/hooks/", "qwzkxjvbnmpl/orders"),
+            ("http://127.0.0.1/hooks/", "hunter2"),
+            ("http://127.0.0.1/hooks/", "aXbYcZ"),
+            ("http://127.0.0.1/", "correct-horse-battery-staple"),
+        ] {
+            let rest = if hidden.is_empty() { "" } else { REDACTED };
+            assert_eq!(redacted_sink_url(&format!("{shown}{hidden}")), format!("{shown}{rest}"));
         }
     }
 }
