@@ -269,6 +269,12 @@ impl SourceRules {
         Ok((spec, warnings))
     }
 
+    /// Returns the warnings that a stored source would get if it were submitted again.
+    pub(crate) fn warnings_of_stored(&self, stored: &SourceSpec) -> Vec<String> {
+        let Ok(Value::Object(body)) = serde_json::to_value(stored) else { return Vec::new() };
+        self.read(&stored.tenant, body).map_or_default(|(_spec, warnings)| warnings)
+    }
+
     /// Logs the warnings of an API-managed source, and returns the source as it is used.
     fn reviewed(&self, id: &str, stored: &SourceSpec) -> SourceSpec {
         let (spec, warnings) = config::stored_source(stored);

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::REDACTED;
 use super::key::is_within;
 
 /// The rule for source, tenant and instance names, as shown in errors.
@@ -32,6 +33,9 @@ pub enum ConfigError {
     /// The value refers to a variable that does not exist.
     #[error("{key}: ${{{variable}}} is not set")]
     Unset { key: String, variable: String },
+    /// A value for the API is still the text that the API shows in place of a secret.
+    #[error("{key}: is the placeholder {REDACTED}: specify the actual secret")]
+    Redacted { key: String },
 }
 
 impl ConfigError {
@@ -59,8 +63,15 @@ impl ConfigError {
         Self::Unset { key: short(key), variable: short(variable) }
     }
 
+    pub(super) fn redacted(key: &str) -> Self {
+        Self::Redacted { key: shortened(key.to_owned(), MAX_KEY_CHARS) }
+    }
+
     pub(crate) fn key(&self) -> &str {
-        let (Self::Bound { key, .. } | Self::At { key, .. } | Self::Unset { key, .. }) = self;
+        let (Self::Bound { key, .. }
+        | Self::At { key, .. }
+        | Self::Unset { key, .. }
+        | Self::Redacted { key }) = self;
         key
     }
 }
@@ -82,8 +93,14 @@ impl ConfigErrors {
     pub(crate) fn unset_variables(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().filter_map(|error| match error {
             ConfigError::Unset { key, variable } => Some((key.as_str(), variable.as_str())),
-            ConfigError::Bound { .. } | ConfigError::At { .. } => None,
+            ConfigError::Bound { .. } | ConfigError::At { .. } | ConfigError::Redacted { .. } => {
+                None
+            }
         })
+    }
+
+    pub(super) fn map(self, replace: impl FnMut(ConfigError) -> ConfigError) -> Self {
+        Self(self.0.into_iter().map(replace).collect())
     }
 
     pub(crate) fn into_vec(self) -> Vec<ConfigError> {

@@ -1,17 +1,6 @@
 //! Dotted keys, as they appear in configuration errors: `sources.a.verify.secret[1]`.
 
-/// Returns the key of `name` inside `parent`. An empty `parent` is the root of the file.
-pub(crate) fn child(parent: &str, name: &str) -> String {
-    let plain = !name.is_empty()
-        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-');
-    let name = if plain { name.to_owned() } else { format!("{name:?}") };
-    if parent.is_empty() { name } else { format!("{parent}.{name}") }
-}
-
-/// Returns the key of the list element at index `at` inside `parent`.
-pub(crate) fn element(parent: &str, at: usize) -> String {
-    format!("{parent}[{at}]")
-}
+pub(crate) use ankusa_actors::model::key_path::{child, element};
 
 /// Returns the part of `key` inside a sink: `auth.token` for `sources.a.sinks[0].auth.token` or `destinations.a.auth.token`.
 pub(super) fn within_sink(key: &str) -> Option<&str> {

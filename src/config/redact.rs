@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value};
 use url::Url;
 
-use super::Config;
+use super::key::{child, element, is_within};
+use super::{Config, ConfigError, ConfigErrors};
 use crate::blob::proxy::ProxyUrl;
 
 /// Keys of an object store whose string values are not redacted.
@@ -68,7 +69,7 @@ impl Serialize for Secret {
 /// Returns the effective configuration as JSON, for `print-config` and `GET /v1/config`.
 ///
 /// Key names are kept. Secrets, tokens, header values, and a URL's credentials, query values and fragment are redacted,
-/// and so is the path of a sink's URL.
+/// and so is a sink URL's path where it may be a credential.
 pub fn redacted(config: &Config) -> Value {
     let mut json = config.to_json();
 
@@ -137,12 +138,88 @@ fn redacted_value() -> Value {
     Value::from(REDACTED)
 }
 
-/// Replaces each value of `body` that is still the redacted form of a value of `stored`. Returns whether there was one.
+/// The reason that the redacted values of a section do not stand for the stored ones.
+#[derive(Clone, Copy, Debug)]
+enum WithheldBecause {
+    /// No stored sink has this address, or `catch_up` or `auth` has another one.
+    NewAddress,
+    NewType,
+    NewHandler,
+    SimilarSinks,
+}
+
+impl WithheldBecause {
+    /// Returns the error for the redacted value at `key`.
+    fn error(self, key: &str) -> ConfigError {
+        let reason = match self {
+            Self::NewAddress if key.ends_with("url") => "a new URL must be entered in full",
+            Self::NewAddress => {
+                "a new URL needs the secret to be entered again, because a stored secret is never sent to another address"
+            }
+            Self::NewType => "a new type needs the secret to be entered again",
+            Self::NewHandler => {
+                "a new URL with as_provider needs the secret to be entered again, because that sink gets the provider's \
+                 signature or token"
+            }
+            Self::SimilarSinks => {
+                "several stored sinks look the same, and this one has the name of none of them"
+            }
+        };
+        ConfigError::at(key, format!("{reason}: replace {REDACTED} with the actual value"))
+    }
+}
+
+/// The result of [`keep_secrets`].
+#[derive(Default)]
+pub(crate) struct KeptSecrets {
+    /// Whether the body now has a stored secret.
+    pub(crate) has_any: bool,
+    /// The keys of the sections that did not get theirs.
+    withheld: Vec<(String, WithheldBecause)>,
+}
+
+impl KeptSecrets {
+    /// Gives each error about a redacted value the reason that the stored one was not kept.
+    pub(crate) fn explain(&self, errors: ConfigErrors) -> ConfigErrors {
+        errors.map(|error| {
+            if let ConfigError::Redacted { key } = &error
+                && let Some((_, reason)) =
+                    self.withheld.iter().find(|(section, _)| is_within(key, section))
+            {
+                return reason.error(key);
+            }
+            error
+        })
+    }
+
+    /// Gives each sink the secrets of the stored sink that it was copied from.
+    fn restore_sinks(&mut self, sinks: &mut [Value], shown: &Value, actual: &Value) {
+        // Sinks are matched as they were submitted, before any has its secrets back.
+        let submitted = sinks.to_vec();
+        for (at, sink) in sinks.iter_mut().enumerate() {
+            let key = element("sinks", at);
+            match stored_sink(&submitted, at, shown, actual) {
+                Ok(stored_at) => {
+                    let (shown, actual) = (&shown[stored_at], &actual[stored_at]);
+                    if let Some(reason) =
+                        change_of_issuer(&sink["auth"], &shown["auth"], &actual["auth"])
+                    {
+                        self.withheld.push((child(&key, "auth"), reason));
+                    }
+                    restore(sink, shown, actual);
+                }
+                Err(reason) => self.withheld.push((key, reason)),
+            }
+        }
+    }
+}
+
+/// Replaces each value of `body` that is still the redacted form of a value of `stored`.
 ///
 /// A secret never moves: a section must keep its `type`, a sink its servers, its `auth` the token endpoint, and `verify`
-/// the sinks with `as_provider`. Otherwise a client that may not read secrets could have them sent to its own server. A
-/// redaction that is left is rejected by validation.
-pub(crate) fn keep_secrets(body: &mut Map<String, Value>, stored: &SourceSpec) -> bool {
+/// the sinks with `as_provider`. Otherwise a client that may not read secrets could have them sent to its own server. Another
+/// path counts as another server, because one host can serve many owners. A redaction that is left is rejected by validation.
+pub(crate) fn keep_secrets(body: &mut Map<String, Value>, stored: &SourceSpec) -> KeptSecrets {
     // The stored source as the client has seen it, and with its secrets.
     let shown = redacted_source(stored);
     let actual = serde_json::to_value(stored).unwrap_or_default();
@@ -151,33 +228,25 @@ pub(crate) fn keep_secrets(body: &mut Map<String, Value>, stored: &SourceSpec) -
     let submitted_sinks = before.get("sinks").unwrap_or(&Value::Null);
     let exposes_verify = adds_as_provider(submitted_sinks, &shown["sinks"], &actual["sinks"]);
 
-    for (key, given) in body.iter_mut() {
-        if key == "verify" && exposes_verify {
-            continue;
-        }
+    let mut kept = KeptSecrets::default();
+    for (key, given) in body.iter_mut().filter(|(key, _)| !shown[key.as_str()].is_null()) {
         let shown = &shown[key];
         let actual = &actual[key];
-        if key == "sinks"
-            && let Some(sinks) = given.as_array_mut()
-        {
-            restore_sinks(sinks, shown, actual);
-        } else if given["type"] == shown["type"] && given["api_url"] == shown["api_url"] {
+        if key == "sinks" {
+            let sinks = given.as_array_mut().map_or_default(Vec::as_mut_slice);
+            kept.restore_sinks(sinks, shown, actual);
+        } else if given["type"] != shown["type"] {
+            kept.withheld.push((key.clone(), WithheldBecause::NewType));
+        } else if key == "verify" && exposes_verify {
+            kept.withheld.push((key.clone(), WithheldBecause::NewHandler));
+        } else if given["api_url"] != shown["api_url"] {
             // `api_url` is the server that receives the credentials of `catch_up`.
+            kept.withheld.push((key.clone(), WithheldBecause::NewAddress));
+        } else {
             restore(given, shown, actual);
         }
     }
-    *body != before
-}
-
-/// Gives each sink the secrets of the stored sink that it was copied from.
-fn restore_sinks(sinks: &mut [Value], shown: &Value, actual: &Value) {
-    // Sinks are matched as they were submitted, before any has its secrets back.
-    let submitted = sinks.to_vec();
-    for (at, sink) in sinks.iter_mut().enumerate() {
-        if let Some(stored_at) = stored_sink(&submitted, at, shown, actual) {
-            restore(sink, &shown[stored_at], &actual[stored_at]);
-        }
-    }
+    KeptSecrets { has_any: *body != before, ..kept }
 }
 
 /// Whether a server that did not get the provider's signature or token would now get it.
@@ -191,16 +260,21 @@ fn adds_as_provider(submitted: &Value, shown: &Value, actual: &Value) -> bool {
             return false;
         }
         match stored_sink(submitted, at, shown, actual) {
-            Some(stored_at) => actual[stored_at]["as_provider"] != true,
-            None => true,
+            Ok(stored_at) => actual[stored_at]["as_provider"] != true,
+            Err(_) => true,
         }
     })
 }
 
 /// Returns the index of the stored sink that the submitted sink at `at` was copied from.
-fn stored_sink(submitted: &[Value], at: usize, shown: &Value, actual: &Value) -> Option<usize> {
-    let sink = submitted.get(at)?;
-    let stored_count = shown.as_array()?.len();
+fn stored_sink(
+    submitted: &[Value],
+    at: usize,
+    shown: &Value,
+    actual: &Value,
+) -> Result<usize, WithheldBecause> {
+    let sink = &submitted[at];
+    let stored_count = shown.as_array().map_or(0, Vec::len);
 
     // A client may send a server's address in either form.
     let has_same_server = |index: usize| {
@@ -209,22 +283,25 @@ fn stored_sink(submitted: &[Value], at: usize, shown: &Value, actual: &Value) ->
     };
     let mut candidates: Vec<usize> =
         (0..stored_count).filter(|index| has_same_server(*index)).collect();
+    if candidates.is_empty() {
+        return Err(WithheldBecause::NewAddress);
+    }
 
     // Different URLs can have the same redacted form.
     if candidates.len() > 1 {
         candidates.retain(|index| shown[*index]["name"] == sink["name"]);
     }
     if let [index] = candidates[..] {
-        return Some(index);
+        return Ok(index);
     }
 
     // Only the position is left. If one of several equal sinks is missing, a position does not show which, so all the
     // sinks that look like this one must be where they were.
     let is_in_place = |index: usize| (submitted[index] == *sink) == (shown[index] == *sink);
     if submitted.len() == stored_count && (0..stored_count).all(is_in_place) {
-        Some(at)
+        Ok(at)
     } else {
-        None
+        Err(WithheldBecause::SimilarSinks)
     }
 }
 
@@ -232,7 +309,7 @@ fn stored_sink(submitted: &[Value], at: usize, shown: &Value, actual: &Value) ->
 fn restore(given: &mut Value, shown: &Value, actual: &Value) {
     if let Value::Object(fields) = given {
         for (key, given) in fields {
-            if key != "auth" || has_same_issuer(given, &shown[key], &actual[key]) {
+            if key != "auth" || change_of_issuer(given, &shown[key], &actual[key]).is_none() {
                 restore(given, &shown[key], &actual[key]);
             }
         }
@@ -259,11 +336,12 @@ fn with_stored_secrets(given: &[Value], stored: &Value) -> Vec<Value> {
     secrets
 }
 
-/// Whether the secrets of a submitted `auth` would go to the same token endpoint as before.
-fn has_same_issuer(given: &Value, shown: &Value, actual: &Value) -> bool {
-    ["type", "token_url"]
+/// Returns `None` if the secrets of a submitted `auth` would go to the same token endpoint as before.
+fn change_of_issuer(given: &Value, shown: &Value, actual: &Value) -> Option<WithheldBecause> {
+    [("type", WithheldBecause::NewType), ("token_url", WithheldBecause::NewAddress)]
         .into_iter()
-        .all(|key| given[key] == shown[key] || given[key] == actual[key])
+        .find(|(key, _)| given[key] != shown[key] && given[key] != actual[key])
+        .map(|(_, reason)| reason)
 }
 
 #[cfg(test)]
@@ -271,6 +349,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+    use crate::config::submitted_source;
 
     #[test]
     fn the_token_of_catch_up_is_kept_only_for_the_same_server() {
@@ -303,6 +382,37 @@ mod tests {
                     .unwrap();
             keep_secrets(&mut body, &stored);
             assert_eq!(body["verify"]["secret"], secret, "{sinks}");
+        }
+    }
+
+    #[test]
+    fn the_error_for_a_secret_that_is_not_kept_has_the_reason() {
+        let auth = json!({"type": "oauth2", "token_url": "https://id.example/", "client_id": "c", "client_secret": "s"});
+        let stored = json!({"verify": {"type": "bearer", "secret": "t"}, "sinks": [
+            {"type": "http", "url": "https://a.example/x7k2q", "secret": "s"},
+            {"type": "http", "url": "https://b.example/", "as_provider": true},
+            {"type": "http", "url": "https://c.example/", "auth": auth},
+        ]});
+        let stored = from_value(stored).unwrap();
+        let other = "https://d.example/";
+        for (place, value, expected) in [
+            (
+                "/sinks/0/url",
+                other,
+                "sinks[0].secret: a new URL needs the secret to be entered again",
+            ),
+            ("/sinks/0/url", "https://a.example/", "sinks[0].secret: a new URL needs"),
+            ("/sinks/0/url", "https://d.example/[REDACTED]", "sinks[0].url: a new URL must be"),
+            ("/sinks/1/url", other, "verify.secret: a new URL with as_provider needs"),
+            ("/sinks/2/auth/token_url", other, "sinks[2].auth.client_secret: a new URL needs"),
+            ("/verify/type", "github", "verify.secret: a new type needs"),
+        ] {
+            let mut body = redacted_source(&stored);
+            *body.pointer_mut(place).unwrap() = json!(value);
+            let mut body = from_value(body).unwrap();
+            let kept = keep_secrets(&mut body, &stored);
+            let errors = kept.explain(submitted_source(body).unwrap_err()).to_string();
+            assert!(errors.lines().any(|error| error.starts_with(expected)), "{errors}");
         }
     }
 

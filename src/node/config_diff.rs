@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use ankusa_actors::model::key_path::changed_keys;
 
 use crate::config::Config;
 use crate::config::key::child;
@@ -21,7 +21,7 @@ pub(super) fn reloadable(old: &Config, new: &Config) -> Vec<String> {
     }
 
     // Lifetimes are reported by their innermost keys.
-    collect_differences("", &old.to_json(), &copied(old, new, LIFETIMES).to_json(), &mut keys);
+    keys.extend(changed_keys(&old.to_json(), &copied(old, new, LIFETIMES).to_json()));
 
     keys.extend(changed_entries("destinations", &old.destinations, &new.destinations));
     keys.extend(changed_entries("sources", &old.sources, &new.sources));
@@ -47,8 +47,7 @@ pub(super) fn needing_restart(old: &Config, new: &Config) -> Vec<String> {
     new.node.instance_dir_of_file.clone_from(&old.node.instance_dir_of_file);
     let new = &new;
 
-    let mut keys = Vec::new();
-    collect_differences("", &old.to_json(), &new.to_json(), &mut keys);
+    let mut keys = changed_keys(&old.to_json(), &new.to_json());
 
     // Some values are redacted or omitted in the serialized form, so they are compared here.
     for (key, differs) in [
@@ -75,15 +74,4 @@ pub(super) fn needing_restart(old: &Config, new: &Config) -> Vec<String> {
         keys.push("a secret outside sources and admin.tokens".to_owned());
     }
     keys
-}
-
-/// Adds the innermost keys, at or below `key`, whose values differ.
-fn collect_differences(key: &str, old: &Value, new: &Value, keys: &mut Vec<String>) {
-    if let (Value::Object(old_fields), Value::Object(new_fields)) = (old, new) {
-        for name in old_fields.keys().chain(new_fields.keys()).collect::<BTreeSet<_>>() {
-            collect_differences(&child(key, name), &old[name], &new[name], keys);
-        }
-    } else if old != new {
-        keys.push(key.to_owned());
-    }
 }

@@ -3,6 +3,7 @@
 use ankusa_actors::api::sources::{Source, SourceOrigin};
 use ankusa_actors::edge::Routing;
 use ankusa_actors::model::source::SourceSpec;
+use ankusa_actors::model::stored_source::SourceName;
 use ankusa_actors::sources::StoredSource;
 
 use super::SourceRules;
@@ -12,6 +13,19 @@ impl SourceRules {
     pub(crate) fn stored(&self, stored: &StoredSource) -> Source {
         let StoredSource { name, revision, spec, source } = stored;
         self.entry(&name.name, &source.id, spec, Some(*revision))
+    }
+
+    /// Shows a runtime source as a change would leave it. `revision` is its current one, if it exists.
+    pub(crate) fn proposed(
+        &self,
+        name: &SourceName,
+        spec: &SourceSpec,
+        revision: Option<u64>,
+    ) -> Source {
+        Source {
+            origin: SourceOrigin::Api,
+            ..self.entry(&name.name, &name.source_id(), spec, revision)
+        }
     }
 
     /// A source from the configuration has no revision.

@@ -110,6 +110,10 @@ async fn every_change_through_the_ports_is_audited_with_its_token() {
     assert_eq!(lines(&before[..1], &["action", "actor"]), ["route.create system"]);
     assert_eq!(before[1]["after_hash"], before[2]["before_hash"]);
     assert_ne!(before[2]["before_hash"], before[2]["after_hash"], "only the secret differs");
+    let changed = before.iter().filter_map(|entry| entry["detail"].get("changed")).take(2);
+    assert_eq!(Vec::from_iter(changed), [&json!(["verify.secret"]), &json!(["enabled"])]);
+    let listed = node.ctl(&["audit", "--action", "source.update"]).await;
+    assert!(listed.out.contains("verify.secret"), "{listed:?}");
 
     assert_eq!(ask(node.admin_port, "DELETE", "/v1/tenants/acme/sources/s", "").await.status, 404);
     assert_eq!(ask(node.admin_port, "DELETE", "/v1/quarantine?dry_run=true", "").await.status, 200);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::common::node::{Told, merge, run, sink};
 use crate::common::worker::{Answer, Worker};
-use crate::common::{TestNode, until};
+use crate::common::{Client, TestNode, until};
 
 async fn worker(status: u16) -> Worker {
     Worker::start(Answer::status(status)).await
@@ -209,4 +209,57 @@ async fn the_results_of_a_sink_move_with_it() {
 
     until("it is the second", async || (has_failed(&node).await == [false, true]).then_some(()))
         .await;
+}
+
+#[tokio::test]
+async fn a_dry_run_counts_the_deliveries_that_a_change_would_end_and_changes_nothing() {
+    const SOURCE: &str = "/v1/tenants/acme/sources/s";
+    let (down, mail, new) = (worker(503).await, worker(200).await, worker(200).await);
+    let mut node = TestNode::new(sinks(&[sink(&mail)]));
+    node.configure(json!({"source_store": {"type": "persistent"}}));
+    node.boot().await;
+
+    // The fragment causes a warning for as long as the source has it.
+    let mail_sink = with(&mail, json!({"url": mail.url("/hooks#part")}));
+    let list = [sink(&down), mail_sink.clone()];
+    let unborn = put(&node, &list, &["--dry-run"]).await;
+    assert!(unborn.code == Some(0) && unborn.err.contains("is not sent"), "{unborn:?}");
+    assert_eq!(node.admin(SOURCE).await.status, 404);
+    put(&node, &list, &[]).await;
+    for body in [b"1", b"2"] {
+        node.post("/webhooks/acme.s", body).await.id();
+    }
+    let state = async || [node.admin(SOURCE).await.value(), node.admin("/v1/audit").await.value()];
+    let before = state().await;
+
+    let try_patch = async |patch: &Value, revision: &str| {
+        let target = format!("{SOURCE}?dry_run=true");
+        let headers = [("if-match", revision)];
+        Client::once(node.admin_port, "PATCH", &target, &headers, &patch.to_string()).await
+    };
+    let ends =
+        "this change moves 2 pending deliveries of the previous sinks[0] to the dead-letter queue";
+    let disabled = with(&down, json!({"enabled": false}));
+    for patch in [
+        json!({"enabled": false}),
+        json!({"sinks": [disabled, mail_sink]}),
+        json!({"sinks": [mail_sink]}),
+    ] {
+        let source = try_patch(&patch, "\"1\"").await.value();
+        assert!(source["warnings"].to_string().contains(ends), "{source}");
+    }
+    let harmless = json!({"expect_every_ms": 60_000});
+    let mut expected = before[0].clone();
+    merge(&mut expected, harmless.clone());
+    assert_eq!(try_patch(&harmless, "\"1\"").await.value(), expected);
+    assert_eq!(try_patch(&harmless, "\"2\"").await.status, 412);
+
+    let ambiguous = [mail_sink, sink(&new)];
+    let rejected = put(&node, &ambiguous, &["--dry-run"]).await;
+    assert!(rejected.code == Some(1) && rejected.err.contains("or force"), "{rejected:?}");
+    let forced = put(&node, &ambiguous, &["--dry-run", "--force"]).await;
+    assert!(forced.code == Some(0) && forced.err.contains(ends), "{forced:?}");
+
+    assert_eq!(state().await, before);
+    assert_eq!(node.counter("dead").await, 0);
 }

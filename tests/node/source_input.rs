@@ -75,13 +75,13 @@ async fn a_fetched_source_can_be_put_back_but_its_secrets_do_not_move() {
         *source.pointer_mut(pointer).unwrap() = value;
         source.to_string().into_bytes()
     };
-    for (pointer, value, key) in [
-        ("/sinks/0/url", json!(worker.url("/other")), "sinks[0].headers.x-key"),
-        ("/sinks/0/name", json!("c"), "sinks[0].url"),
-        ("/verify/type", json!("bearer"), "verify.secret"),
+    for (pointer, value, error) in [
+        ("/sinks/0/url", json!(worker.url("/other")), "sinks[0].headers.x-key: a new URL needs"),
+        ("/sinks/0/name", json!("c"), "sinks[0].url: several stored sinks"),
+        ("/verify/type", json!("bearer"), "verify.secret: a new type needs"),
     ] {
         let moved = put(&node, &edited(pointer, value), &[]).await;
-        assert!(moved.err.contains(&format!("{key}: is the placeholder")), "{}", moved.err);
+        assert!(moved.err.contains(error), "{}", moved.err);
     }
     let only_b = put(&node, &edited("/sinks", json!([got.value()["sinks"][1]])), &[]).await;
     assert_eq!(only_b.code, Some(0), "{}", only_b.err);

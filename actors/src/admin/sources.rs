@@ -53,7 +53,27 @@ impl Admin {
         force: bool,
     ) -> Result<(Option<Arc<StoredSource>>, Vec<String>), ApiError> {
         // Counted first, because the change lets Dispatch settle these rows.
-        let effects = self.effects_of_replacement(&name, &spec).await?;
+        let warnings = self.replacement_warnings(&name, &spec, force).await?;
+
+        let source = name.source_id();
+        let replaced = self.change_source(SourceChange::Replace { name, spec, expected }).await?;
+        for warning in &warnings {
+            warn!(%source, "{warning}");
+        }
+        Ok((replaced, warnings))
+    }
+
+    /// Returns the warnings that [`Self::replace_source`] would return now, and changes nothing.
+    ///
+    /// # Errors
+    /// The change of the sinks is ambiguous and not forced, or the queue cannot be read.
+    pub async fn replacement_warnings(
+        &self,
+        name: &SourceName,
+        spec: &SourceSpec,
+        force: bool,
+    ) -> Result<Vec<String>, ApiError> {
+        let effects = self.effects_of_replacement(name, spec).await?;
         let ambiguous = effects.iter().filter(|effect| effect.is_ambiguous && !force);
         let reasons: Vec<_> = ambiguous.map(|effect| effect.text.clone()).collect();
         if !reasons.is_empty() {
@@ -61,14 +81,7 @@ impl Admin {
                 format!("nothing was changed: {}; or force the change", reasons.join("; "));
             return Err(ApiError::RedirectsDeliveries { message });
         }
-
-        let source = name.source_id();
-        let replaced = self.change_source(SourceChange::Replace { name, spec, expected }).await?;
-        let warnings: Vec<_> = effects.into_iter().map(|effect| effect.text).collect();
-        for warning in &warnings {
-            warn!(%source, "{warning}");
-        }
-        Ok((replaced, warnings))
+        Ok(effects.into_iter().map(|effect| effect.text).collect())
     }
 
     async fn effects_of_replacement(

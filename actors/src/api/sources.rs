@@ -86,7 +86,11 @@ pub struct CreateSource;
 impl Operation for CreateSource {
     const ROUTE: Route = Route::new(Method::Post, SOURCES)
         .scope("sources:write")
-        .statuses(&[(201, "The source was created.")])
+        .dry_run_scope("sources:write")
+        .statuses(&[
+            (201, "The source was created."),
+            (200, "With `dry_run`: the source as it would be."),
+        ])
         .response_headers(&[ETAG])
         .errors(&[
             InvalidTenant,
@@ -101,7 +105,7 @@ impl Operation for CreateSource {
         ]);
 
     type Path = TenantPath;
-    type Query = ();
+    type Query = CreateSourceQuery;
     type Body = Json<SourceSpec>;
     type Response = Json<Source>;
 }
@@ -127,6 +131,7 @@ impl Operation for GetSource {
 const fn change_route(method: Method) -> Route {
     Route::new(method, SOURCE)
         .scope("sources:write")
+        .dry_run_scope("sources:write")
         .request_headers(&[IF_MATCH])
         .response_headers(&[ETAG])
         .errors(&[
@@ -152,10 +157,11 @@ const fn change_route(method: Method) -> Route {
 pub struct ReplaceSource;
 
 impl Operation for ReplaceSource {
-    const ROUTE: Route = change_route(Method::Put).statuses(&[(200, "The source was replaced.")]);
+    const ROUTE: Route = change_route(Method::Put)
+        .statuses(&[(200, "The source was replaced, or with `dry_run` it would be.")]);
 
     type Path = SourcePath;
-    type Query = ForceQuery;
+    type Query = ChangeSourceQuery;
     type Body = Json<SourceSpec>;
     type Response = Json<Source>;
 }
@@ -167,10 +173,11 @@ impl Operation for ReplaceSource {
 pub struct PatchSource;
 
 impl Operation for PatchSource {
-    const ROUTE: Route = change_route(Method::Patch).statuses(&[(200, "The source was changed.")]);
+    const ROUTE: Route = change_route(Method::Patch)
+        .statuses(&[(200, "The source was changed, or with `dry_run` it would be.")]);
 
     type Path = SourcePath;
-    type Query = ForceQuery;
+    type Query = ChangeSourceQuery;
     type Body = Json<SourcePatch>;
     type Response = Json<Source>;
 }
@@ -220,11 +227,22 @@ pub struct SourcePath {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ForceQuery {
+pub struct ChangeSourceQuery {
     /// Also apply a change that does not show whether a sink was removed or got a new URL. The pending deliveries of that sink become
     /// dead letters.
     #[serde(default)]
     pub force: bool,
+    /// Make every check, and change nothing. The response has the source as it would be, with the revision that it still has. Its
+    /// `warnings` leave out those that already apply to the stored source.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CreateSourceQuery {
+    /// Make every check, and create nothing.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -262,8 +280,8 @@ pub struct UnreadableSource {
     pub reason: String,
 }
 
-/// A source. Secrets, header values, the credentials and query values of URLs, and a sink URL's path after its common words are
-/// `[REDACTED]`.
+/// A source. Secrets, header values, the credentials and query values of URLs, and a sink URL's path from the first segment that may be
+/// a credential are `[REDACTED]`.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Source {
     pub tenant: String,
@@ -272,13 +290,13 @@ pub struct Source {
     /// The path on the ingest port to which the provider sends its hooks.
     pub ingest_path: String,
     pub origin: SourceOrigin,
-    /// Null for a source from the configuration.
+    /// Null for a source from the configuration, and for the dry run of a creation.
     pub revision: Option<u64>,
     pub enabled: bool,
     #[serde(flatten)]
     pub settings: Map<String, Value>,
     /// Only in the response to a change: settings without effect, suspicious secrets, and pending deliveries that are dead-lettered or
-    /// queued for a consumer. The change has been applied.
+    /// queued for a consumer. The change has been applied, unless the request has `dry_run`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

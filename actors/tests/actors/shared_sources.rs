@@ -234,3 +234,24 @@ async fn the_tick_adopts_a_later_state_and_writes_back_over_an_earlier_one() {
         node.stop(Duration::from_secs(60)).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_check_has_the_conditions_of_a_change_and_writes_nothing() {
+    let shared = Arc::<Shared>::default();
+    let bench = bench(&shared);
+    let node = bench.start().await;
+    let sources = &node.addresses().sources;
+    let name = || name_of(ID).unwrap();
+    let spec = || Box::new(from_value(json!({"tenant": "acme", "sinks": []})).unwrap());
+    let create = || SourceChange::Create { name: name(), spec: spec() };
+    let replace = |at| SourceChange::Replace { name: name(), spec: spec(), expected: Some(at) };
+
+    assert_eq!(sources.check(create()).await, Ok(None));
+    assert_eq!(sources.check(replace(1)).await, Err(SourceStoreError::NotFound));
+    sources.change(create()).await.unwrap();
+    assert_eq!(sources.check(create()).await, Err(SourceStoreError::Exists));
+    assert_eq!(sources.check(replace(1)).await, Ok(Some(1)));
+    let stale = SourceStoreError::RevisionMismatch { revision: 1 };
+    assert_eq!(sources.check(replace(2)).await, Err(stale));
+    assert_eq!(shared.with(|state| state.version), 1);
+}

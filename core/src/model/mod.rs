@@ -42,4 +42,4 @@ pub use store::{
 };
 use text::date;
 use text::json_lookup;
-pub use text::{digest, input, percent};
+pub use text::{digest, input, key_path, percent};

@@ -5,9 +5,10 @@ use std::process::ExitCode;
 
 use ankusa_actors::api::source_health::{ListSourceHealth, SourceHealthList, SourceHealthQuery};
 use ankusa_actors::api::sources::{
-    CreateSource, DeleteSource, DeleteSourceQuery, ForceQuery, GetSource, IF_MATCH, ListAllSources,
-    ListSources, PatchSource, ReplaceSource, Source, SourceList, SourceOrigin, SourcePatch,
-    SourcePath, SourceSpec, SourcesQuery, UnfinishedDeliveries, UnreadableSource,
+    ChangeSourceQuery, CreateSource, CreateSourceQuery, DeleteSource, DeleteSourceQuery, GetSource,
+    IF_MATCH, ListAllSources, ListSources, PatchSource, ReplaceSource, Source, SourceList,
+    SourceOrigin, SourcePatch, SourcePath, SourceSpec, SourcesQuery, UnfinishedDeliveries,
+    UnreadableSource,
 };
 use ankusa_actors::api::{ApiError, Operation, TenantName, TenantPath};
 use clap::{Args, Subcommand};
@@ -80,6 +81,9 @@ pub(super) struct PutArgs {
     /// Also apply a change that does not show whether a sink was removed or got a new URL. Its deliveries become dead letters
     #[arg(long)]
     force: bool,
+    /// Check the change, show the resulting source and the effects on pending deliveries, and change nothing
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, Args)]
@@ -174,6 +178,26 @@ async fn delete(client: &NodeClient, args: &DeleteArgs, json: bool) -> Result<Ex
 }
 
 impl PutArgs {
+    const fn query(&self) -> ChangeSourceQuery {
+        ChangeSourceQuery { force: self.force, dry_run: self.dry_run }
+    }
+
+    /// Prints a source after its change, and its warnings.
+    fn print(&self, source: Reply<Source>, json: bool) -> ExitCode {
+        if json {
+            return source.print(OutputShape::Facts, json);
+        }
+
+        let mut source = source.into_typed();
+        for warning in source.warnings.drain(..) {
+            print_error(format_args!("warning: {warning}"));
+        }
+        if self.dry_run {
+            print_error(format_args!("dry run: nothing was changed"));
+        }
+        render::print(&source, OutputShape::Facts, json)
+    }
+
     fn read_file(&self) -> Result<Map<String, Value>, CtlError> {
         let environment = Environment::of_the_process();
         let references = match (self.expand, self.no_expand) {
@@ -186,43 +210,30 @@ impl PutArgs {
 }
 
 async fn patch(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode, CtlError> {
-    let PutArgs { source, revision, force, .. } = args;
-    let call = source.call::<PatchSource>(*revision).query(&ForceQuery { force: *force });
+    let PutArgs { source, revision, .. } = args;
+    let call = source.call::<PatchSource>(*revision).query(&args.query());
     let patched = call.body(&SourcePatch(args.read_file()?)).fetch(client).await;
-    Ok(print_stored(source.existing(client, patched).await?, json))
+    Ok(args.print(source.existing(client, patched).await?, json))
 }
 
 async fn put(client: &NodeClient, args: &PutArgs, json: bool) -> Result<ExitCode, CtlError> {
-    let PutArgs { source, revision, force, .. } = args;
+    let PutArgs { source, revision, dry_run, .. } = args;
     let spec = args.read_file()?;
     warn_of_ignored(&spec, "tenant", &source.tenant);
     warn_of_ignored(&spec, "name", &source.name);
 
     // PUT only replaces a source. If there is none, create it with POST, unless a revision was required.
     let mut spec = SourceSpec(spec);
-    let replace = source.call::<ReplaceSource>(*revision).query(&ForceQuery { force: *force });
+    let replace = source.call::<ReplaceSource>(*revision).query(&args.query());
     let stored = match replace.body(&spec).fetch(client).await {
         Err(error) if is_unknown_source(&error) && revision.is_none() => {
             spec.0.insert("name".to_owned(), json!(source.name));
             let create = ApiCall::<CreateSource>::at(&TenantPath::new(&source.tenant));
-            create.body(&spec).fetch(client).await?
+            create.query(&CreateSourceQuery { dry_run: *dry_run }).body(&spec).fetch(client).await?
         }
         replaced => replaced?,
     };
-    Ok(print_stored(stored, json))
-}
-
-/// Prints a source after its change, and its warnings.
-fn print_stored(stored: Reply<Source>, json: bool) -> ExitCode {
-    if json {
-        return stored.print(OutputShape::Facts, json);
-    }
-
-    let mut stored = stored.into_typed();
-    for warning in stored.warnings.drain(..) {
-        print_error(format_args!("warning: {warning}"));
-    }
-    render::print(&stored, OutputShape::Facts, json)
+    Ok(args.print(stored, json))
 }
 
 /// Warns if a file's `key` contradicts the command line, which takes precedence.

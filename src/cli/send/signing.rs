@@ -79,6 +79,7 @@ impl LocalSource {
                 ConfigError::Bound { constraint, .. } => format!("must be {constraint}"),
                 ConfigError::At { text, .. } => text,
                 ConfigError::Unset { variable, .. } => format!("{variable} is not set"),
+                ConfigError::Redacted { .. } => "is a placeholder".to_owned(),
             };
             let problems: Vec<_> = errors.into_vec().into_iter().map(problem).collect();
             format!(

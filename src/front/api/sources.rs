@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ankusa_actors::api::sources::{
-    CreateSource, DeleteSource, GetSource, ListAllSources, ListSources, PatchSource, ReplaceSource,
-    Source, SourceList, SourcePage, SourcePath, SourcesQuery, UnreadableSource,
+    ChangeSourceQuery, CreateSource, DeleteSource, GetSource, ListAllSources, ListSources,
+    PatchSource, ReplaceSource, Source, SourceList, SourcePage, SourcePath, SourcesQuery,
+    UnreadableSource,
 };
 use ankusa_actors::api::{ApiError, Json};
 use ankusa_actors::edge::{SourceChange, SourceStoreError};
@@ -24,7 +25,8 @@ use super::router::Api;
 use super::table::Table;
 use crate::config::sections::sources::default_warning;
 use crate::config::{
-    AddedDefaults, Config, ConfigErrors, NAME, json_object, keep_secrets, patched_source,
+    AddedDefaults, Config, ConfigErrors, KeptSecrets, NAME, json_object, keep_secrets,
+    patched_source,
 };
 use crate::sources::SourceRules;
 use crate::sources::source_change::SourceSummary;
@@ -138,11 +140,16 @@ async fn create(api: Api, request: ApiRequest<CreateSource>) -> Handled<CreateSo
         return Err(ApiError::SourceExists);
     }
     let (body, added) = api.sources.with_defaults(&name, body)?;
-    let (spec, warnings) = api.sources.read(&name, body, &added)?;
+    let (spec, warnings) = api.sources.read(&name, body, &added, &KeptSecrets::default())?;
 
-    let change = SourceChange::Create { name, spec: Box::new(spec) };
+    let change = SourceChange::Create { name: name.clone(), spec: Box::new(spec.clone()) };
+    if request.query.dry_run {
+        let revision = api.admin.sources.check(change).await?;
+        let proposed = api.sources.rules.proposed(&name, &spec, revision);
+        return Ok(source_reply(proposed, warnings).status(StatusCode::OK));
+    }
     let created = api.admin.change_source(change).await?.ok_or(NOT_FOUND)?;
-    Ok(source_reply(&api, &created, warnings).status(StatusCode::CREATED))
+    Ok(source_reply(api.sources.rules.stored(&created), warnings).status(StatusCode::CREATED))
 }
 
 async fn show(api: Api, request: ApiRequest<GetSource>) -> Handled<GetSource> {
@@ -150,7 +157,7 @@ async fn show(api: Api, request: ApiRequest<GetSource>) -> Handled<GetSource> {
 
     let set = api.admin.sources()?;
     if let Some(stored) = set.stored.get(&name) {
-        return Ok(source_reply(&api, stored, Vec::new()));
+        return Ok(source_reply(api.sources.rules.stored(stored), Vec::new()));
     }
     if let Some(reason) = set.unreadable.get(&name) {
         return Err(corrupt(&name, reason));
@@ -164,14 +171,14 @@ async fn show(api: Api, request: ApiRequest<GetSource>) -> Handled<GetSource> {
 
 async fn replace(api: Api, request: ApiRequest<ReplaceSource>) -> Handled<ReplaceSource> {
     let ApiRequest { path, query, body, head, .. } = request;
-    let (change, body) = Change::read(&api, &path, &head.headers, body, query.force).await?;
+    let (change, body) = Change::read(&api, &path, &head.headers, body, query).await?;
     let stored = api.admin.sources()?.stored.get(&change.name).cloned();
     store(&api, change, stored, body).await
 }
 
 async fn patch(api: Api, request: ApiRequest<PatchSource>) -> Handled<PatchSource> {
     let ApiRequest { path, query, body, head, .. } = request;
-    let (change, patch) = Change::read(&api, &path, &head.headers, body, query.force).await?;
+    let (change, patch) = Change::read(&api, &path, &head.headers, body, query).await?;
 
     let mut tries = 1;
     loop {
@@ -204,6 +211,7 @@ struct Change {
     /// The revision that the source must have.
     expected: Option<u64>,
     force: bool,
+    is_dry_run: bool,
 }
 
 impl Change {
@@ -213,7 +221,7 @@ impl Change {
         path: &SourcePath,
         headers: &HeaderMap,
         body: Body,
-        force: bool,
+        query: ChangeSourceQuery,
     ) -> Result<(Self, Map<String, Value>), ApiError> {
         let name = full_name(path)?;
         refresh(api).await?;
@@ -223,7 +231,7 @@ impl Change {
 
         let body = read_object(body).await?;
         must_be_stored(api, &name)?;
-        Ok((Self { name, expected, force }, body))
+        Ok((Self { name, expected, force: query.force, is_dry_run: query.dry_run }, body))
     }
 }
 
@@ -234,19 +242,26 @@ async fn store(
     stored: Option<Arc<StoredSource>>,
     body: Map<String, Value>,
 ) -> Result<Reply<Json<Source>>, ApiError> {
-    let Change { name, mut expected, force } = change;
+    let Change { name, mut expected, force, is_dry_run } = change;
 
     // A redacted value in the body keeps the stored secret. The defaults come first, because `as_provider` decides who gets one.
     let (mut body, added) = api.sources.with_defaults(&name, body)?;
+    let kept = stored.as_ref().map_or_default(|stored| keep_secrets(&mut body, &stored.spec));
     if let Some(stored) = &stored
-        && keep_secrets(&mut body, &stored.spec)
+        && kept.has_any
     {
         // Otherwise this request could undo a concurrent rotation of the secrets.
         expected = expected.or(Some(stored.revision));
     }
 
-    let (spec, mut warnings) = api.sources.read(&name, body, &added)?;
+    let (spec, mut warnings) = api.sources.read(&name, body, &added, &kept)?;
     if let Some(stored) = stored {
+        // A dry run shows what the change does, so that a client can ask its user only then.
+        if is_dry_run {
+            let standing = api.sources.rules.warnings_of_stored(&stored.spec);
+            warnings.retain(|warning| !standing.contains(warning));
+        }
+
         let before = SourceSummary::of(&stored.spec);
         if let Some(handover) = before.handovers(&spec, "", &added).first() {
             return Err(invalid(&handover.to_string()));
@@ -254,11 +269,19 @@ async fn store(
         warnings.extend(SourceSummary::of(&spec).warnings_since(&before, ""));
     }
 
+    if is_dry_run {
+        warnings.extend(api.admin.replacement_warnings(&name, &spec, force).await?);
+        let change =
+            SourceChange::Replace { name: name.clone(), spec: Box::new(spec.clone()), expected };
+        let revision = api.admin.sources.check(change).await?;
+        return Ok(source_reply(api.sources.rules.proposed(&name, &spec, revision), warnings));
+    }
+
     let (replaced, delivery_warnings) =
         api.admin.replace_source(name, Box::new(spec), expected, force).await?;
     warnings.extend(delivery_warnings);
     let replaced = replaced.ok_or(NOT_FOUND)?;
-    Ok(source_reply(api, &replaced, warnings))
+    Ok(source_reply(api.sources.rules.stored(&replaced), warnings))
 }
 
 async fn delete(api: Api, request: ApiRequest<DeleteSource>) -> Handled<DeleteSource> {
@@ -287,9 +310,12 @@ impl SourcesApi {
         name: &SourceName,
         body: Map<String, Value>,
         added: &AddedDefaults,
+        kept: &KeptSecrets,
     ) -> Result<(SourceSpec, Vec<String>), ApiError> {
-        let (spec, mut warnings) =
-            self.rules.read(&name.tenant, body).map_err(|errors| not_a_source(&errors))?;
+        let (spec, mut warnings) = self
+            .rules
+            .read(&name.tenant, body)
+            .map_err(|errors| not_a_source(&kept.explain(errors)))?;
         warnings.extend(default_warning("", &spec, added));
         match self.rules.source_claim_expiry("", &spec) {
             Some(error) => Err(ApiError::RetryExceedsClaimExpiry { message: error.to_string() }),
@@ -374,12 +400,13 @@ pub(super) async fn read_object(body: Body) -> Result<Map<String, Value>, ApiErr
     json_object(&read_body(body).await?).ok_or_else(|| invalid("body must be a JSON object"))
 }
 
-/// Shows a stored source, with its revision as the `etag`.
-fn source_reply(api: &Api, stored: &StoredSource, warnings: Vec<String>) -> Reply<Json<Source>> {
-    let reply = Reply::json(Source { warnings, ..api.sources.rules.stored(stored) });
-    match HeaderValue::try_from(format!("\"{}\"", stored.revision)) {
-        Ok(etag) => reply.header(ETAG, etag),
-        Err(_) => reply,
+/// Shows a runtime source, with its revision as the `etag`.
+fn source_reply(source: Source, warnings: Vec<String>) -> Reply<Json<Source>> {
+    let etag = source.revision.map(|revision| HeaderValue::try_from(format!("\"{revision}\"")));
+    let reply = Reply::json(Source { warnings, ..source });
+    match etag {
+        Some(Ok(etag)) => reply.header(ETAG, etag),
+        Some(Err(_)) | None => reply,
     }
 }
 

@@ -359,7 +359,7 @@ async fn a_runtime_source_needs_its_own_credentials_and_cannot_move_them() {
     assert_eq!(submit("PUT", one, &shown).await["sinks"][0]["auth"], shown);
     shown["token_url"] = json!(worker.url("/token"));
     let message = submit("PUT", one, &shown).await["message"].to_string();
-    assert!(message.contains("auth.client_secret: is the placeholder"), "{message}");
+    assert!(message.contains("auth.client_secret: a new URL needs"), "{message}");
 
     node.post("/webhooks/acme.orders", b"{}").await;
     until("the hook arrives", async || worker.seen().pop()).await;

@@ -358,6 +358,7 @@ impl RouteStoreState {
         let shown = |route: &Route| json!(RouteEntry::from(route));
         Entry::new(action, id)
             .subjects(before.map(subject), after.map(subject))
+            .with_changed_keys()
             .revision(before.map_or(0, |before| before.revision).saturating_add(1))
             .entity(after.or(before).map_or_else(|| json!({"id": id}), shown))
     }

@@ -49,6 +49,10 @@ impl From<KvError> for SourceStoreError {
     }
 }
 
+pub(super) fn ended() -> SourceStoreError {
+    SourceStoreError::Unavailable("the source store is not running".to_owned())
+}
+
 /// Cheap to clone; survives restarts.
 #[derive(Clone)]
 pub struct SourceStoreHandle {
@@ -115,12 +119,24 @@ impl SourceStoreHandle {
         if !self.takes_changes {
             return Err(SourceStoreError::ReadOnly);
         }
-        let ended = || SourceStoreError::Unavailable("the source store is not running".to_owned());
         let change = Box::new(change);
         let message = |reply| match self.audit.clone() {
             Some(audit) => SourceStoreMsg::AuditedChange(change, audit, reply),
             None => SourceStoreMsg::Change(change, reply),
         };
+        self.slot.call(message).await.ok_or_else(ended)?
+    }
+
+    /// Checks the conditions of a change against the stored sources, and changes nothing. Returns the source's current revision,
+    /// or `None` if the change would create it.
+    ///
+    /// # Errors
+    /// Those of [`Self::change`], except that the definition is not validated.
+    pub async fn check(&self, change: SourceChange) -> Result<Option<u64>, SourceStoreError> {
+        if !self.takes_changes {
+            return Err(SourceStoreError::ReadOnly);
+        }
+        let message = |reply| SourceStoreMsg::Check(Box::new(change), reply);
         self.slot.call(message).await.ok_or_else(ended)?
     }
 }

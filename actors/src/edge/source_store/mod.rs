@@ -55,6 +55,9 @@ const RELEASE_AFTER: Duration = Duration::from_secs(1);
 /// `None` if the deleted source was unreadable.
 type ChangeResult = Result<Option<Arc<StoredSource>>, SourceStoreError>;
 
+/// The source's current revision. `None` if it does not exist yet.
+type CheckResult = Result<Option<u64>, SourceStoreError>;
+
 /// The kind of a change of one source.
 #[derive(Clone, Copy)]
 enum ChangeKind {
@@ -102,6 +105,8 @@ pub(crate) enum SourceStoreMsg {
     Rebuild(RpcReplyPort<()>),
     Change(Box<SourceChange>, RpcReplyPort<ChangeResult>),
     AuditedChange(Box<SourceChange>, AuditHandle, RpcReplyPort<ChangeResult>),
+    /// Check the conditions of a change, for a dry run.
+    Check(Box<SourceChange>, RpcReplyPort<CheckResult>),
     /// Rewrap one batch of rows.
     Rewrap(
         Box<RewrapProgress>,
@@ -211,6 +216,9 @@ impl Actor for SourceStore {
                 let _ = reply.send(state.change(&myself, *change).await);
                 state.audit = None;
             }
+            SourceStoreMsg::Check(change, reply) => {
+                let _ = reply.send(state.check(&change).await);
+            }
             SourceStoreMsg::Rewrap(progress, audit, reply) => {
                 let _ = reply.send(state.rewrap_batch(&myself, *progress, audit).await);
             }
@@ -275,25 +283,36 @@ impl SourceStoreState {
         myself: &ActorRef<SourceStoreMsg>,
         change: SourceChange,
     ) -> ChangeResult {
-        self.load().await?;
+        self.check(&change).await?;
         match change {
             SourceChange::Create { name, spec } => {
-                if self.exists(&name) {
+                self.put(myself, name, *spec, ChangeKind::Created).await
+            }
+            SourceChange::Replace { name, spec, .. } => {
+                self.put(myself, name, *spec, ChangeKind::Updated).await
+            }
+            SourceChange::Delete { name, .. } => self.delete(myself, name).await,
+        }
+    }
+
+    /// Checks the conditions of a change against the current rows.
+    async fn check(&mut self, change: &SourceChange) -> CheckResult {
+        self.load().await?;
+        match change {
+            SourceChange::Create { name, .. } => {
+                if self.exists(name) {
                     return Err(SourceStoreError::Exists);
                 }
                 let max_sources = self.args.setup.max_sources;
                 if self.stored.len() + self.unreadable.len() >= max_sources {
                     return Err(SourceStoreError::TooMany { max_sources });
                 }
-                self.put(myself, name, *spec, ChangeKind::Created).await
+                Ok(None)
             }
-            SourceChange::Replace { name, spec, expected } => {
-                self.check_revision(&name, expected)?;
-                self.put(myself, name, *spec, ChangeKind::Updated).await
-            }
-            SourceChange::Delete { name, expected } => {
-                self.check_revision(&name, expected)?;
-                self.delete(myself, name).await
+            SourceChange::Replace { name, expected, .. }
+            | SourceChange::Delete { name, expected } => {
+                self.check_revision(name, *expected)?;
+                Ok(Some(self.revision(name)))
             }
         }
     }
@@ -455,6 +474,7 @@ impl SourceStoreArgs {
         Entry::new(kind.audit_action(), name.source_id())
             .tenant(&name.tenant)
             .subjects(before.map(subject), after.map(subject))
+            .with_changed_keys()
             .entity(self.entity(name, after.or(before)))
     }
 

@@ -141,7 +141,7 @@ impl<'a> SinkChange<'a> {
 
         let successor = *self.successors.get(index)?;
         let text = match successor {
-            Successor::Removed => format!("{dead_letters} no sink matches"),
+            Successor::Removed => format!("{dead_letters} it removes that sink"),
             Successor::Ambiguous => format!(
                 "{dead_letters} it does not show whether that sink was removed or got a new URL. To keep them, change \
                  the URL and the list in separate steps"
@@ -195,7 +195,7 @@ mod tests {
     fn only_deliveries_that_do_not_simply_follow_their_sink_cause_a_warning() {
         for (before, after, expected) in [
             ("a x=b", "y=b c a", None),
-            ("a b", "b", Some("sinks[0] to the dead-letter queue, because no sink matches")),
+            ("a b", "b", Some("sinks[0] to the dead-letter queue, because it removes that sink")),
             ("a", "b c", Some("whether that sink was removed or got a new URL")),
             ("x=a", "x=pull", Some("queues any pending deliveries of the sink x")),
         ] {

@@ -5,11 +5,10 @@ use figment::value::Value;
 
 use super::number::exact;
 use super::{Shaper, TreeOrigin, is_null};
-use crate::config::elixir;
 use crate::config::key::element;
 use crate::config::load::placeholder::Placeholder;
 use crate::config::load::{broker_url, shared_secrets};
-use crate::config::schema;
+use crate::config::{ConfigError, elixir, schema};
 
 /// Other names of a word, as (alias, word).
 pub(in crate::config) const ALIASES: &[(&str, &str)] = &[
@@ -93,7 +92,11 @@ impl Shaper<'_> {
         is_certain: bool,
     ) -> Option<()> {
         if is_certain && self.origin == TreeOrigin::Api {
-            self.error(key, found.to_string());
+            self.findings.errors.push(if found == Placeholder::Redacted {
+                ConfigError::redacted(key)
+            } else {
+                ConfigError::at(key, found.to_string())
+            });
             return None;
         }
         self.findings.warn(key, format!("{found}; this text is used as written"));

@@ -2,7 +2,7 @@
 
 use tracing::warn;
 
-use super::super::{ChangeKind, ChangeResult, SourceChange, SourceStoreError};
+use super::super::{ChangeKind, ChangeResult, CheckResult, SourceChange, SourceStoreError};
 use super::SharedStoreState;
 use super::mirror::MirrorEntry;
 use super::pending::digest;
@@ -26,23 +26,46 @@ struct ChangeRequest<'a> {
     audit: Option<&'a AuditHandle>,
 }
 
+impl<'a> ChangeRequest<'a> {
+    fn new(change: SourceChange, audit: Option<&'a AuditHandle>) -> Self {
+        match change {
+            SourceChange::Create { name, spec } => {
+                Self { name, spec: Some(spec), is_new: true, expected: None, audit }
+            }
+            SourceChange::Replace { name, spec, expected } => {
+                Self { name, spec: Some(spec), is_new: false, expected, audit }
+            }
+            SourceChange::Delete { name, expected } => {
+                Self { name, spec: None, is_new: false, expected, audit }
+            }
+        }
+    }
+}
+
 impl SharedStoreState {
+    /// Checks the conditions of a change against the shared entry.
+    pub(super) async fn check(&mut self, change: SourceChange) -> CheckResult {
+        let request = ChangeRequest::new(change, None);
+        let name = &request.name;
+        self.sync().await?;
+
+        let entry = self.setup.port.get(&name.source_id()).await?;
+        let old = entry.value.map(|value| self.read(name, value, self.mirror.get(name)));
+        let revision = checked_revision(&request, old.as_ref(), entry.counter)?;
+
+        let max_sources = self.args.setup.max_sources;
+        if request.is_new && self.mirror.len() >= max_sources {
+            return Err(SourceStoreError::TooMany { max_sources });
+        }
+        Ok(revision)
+    }
+
     pub(super) async fn change(
         &mut self,
         change: SourceChange,
         audit: Option<&AuditHandle>,
     ) -> ChangeResult {
-        let request = match change {
-            SourceChange::Create { name, spec } => {
-                ChangeRequest { name, spec: Some(spec), is_new: true, expected: None, audit }
-            }
-            SourceChange::Replace { name, spec, expected } => {
-                ChangeRequest { name, spec: Some(spec), is_new: false, expected, audit }
-            }
-            SourceChange::Delete { name, expected } => {
-                ChangeRequest { name, spec: None, is_new: false, expected, audit }
-            }
-        };
+        let request = ChangeRequest::new(change, audit);
 
         // There is one row for a pending change, so an earlier one must be completed first.
         self.sync().await?;
@@ -133,22 +156,31 @@ impl SharedStoreState {
     }
 }
 
+/// Checks the request's conditions, and returns the current revision.
+fn checked_revision(
+    request: &ChangeRequest<'_>,
+    old: Option<&MirrorEntry>,
+    counter: u64,
+) -> CheckResult {
+    // A corrupt entry has no revision, so its counter serves as one.
+    let current = old.map(|old| if old.revision == 0 { counter.max(1) } else { old.revision });
+    match (current, request.expected) {
+        (Some(_), _) if request.is_new => Err(SourceStoreError::Exists),
+        (None, _) if !request.is_new => Err(SourceStoreError::NotFound),
+        (Some(revision), Some(expected)) if revision != expected => {
+            Err(SourceStoreError::RevisionMismatch { revision })
+        }
+        _accepted => Ok(current),
+    }
+}
+
 /// Checks the request's conditions, and returns the revision after the change.
 fn next_revision(
     request: &ChangeRequest<'_>,
     old: Option<&MirrorEntry>,
     counter: u64,
 ) -> Result<u64, SourceStoreError> {
-    // A corrupt entry has no revision, so its counter serves as one.
-    let current = old.map(|old| if old.revision == 0 { counter.max(1) } else { old.revision });
-    match (current, request.expected) {
-        (Some(_), _) if request.is_new => return Err(SourceStoreError::Exists),
-        (None, _) if !request.is_new => return Err(SourceStoreError::NotFound),
-        (Some(revision), Some(expected)) if revision != expected => {
-            return Err(SourceStoreError::RevisionMismatch { revision });
-        }
-        _accepted => {}
-    }
+    let current = checked_revision(request, old, counter)?;
 
     // A deletion needs a revision of its own only for its lifecycle event.
     let needs_revision =

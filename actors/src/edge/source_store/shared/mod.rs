@@ -31,6 +31,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use self::mirror::MirrorEntry;
+use super::handle::ended;
 use super::{
     LOAD_AGAIN, SourceStoreArgs, SourceStoreError, SourceStoreHandle, SourceStoreMsg, rows,
 };
@@ -184,6 +185,9 @@ impl Actor for SharedStore {
             SourceStoreMsg::AuditedChange(change, audit, reply) => {
                 let _ = reply.send(state.change(*change, Some(&audit)).await);
             }
+            SourceStoreMsg::Check(change, reply) => {
+                let _ = reply.send(state.check(*change).await);
+            }
             SourceStoreMsg::Rewrap(progress, audit, reply) => {
                 let _ = reply.send(state.rewrap_batch(*progress, audit).await);
             }
@@ -227,7 +231,6 @@ impl SourceStoreHandle {
         if self.shared.is_none() {
             return Ok(());
         }
-        let ended = || SourceStoreError::Unavailable("the source store is not running".to_owned());
         self.slot().call(SourceStoreMsg::Refresh).await.ok_or_else(ended)?
     }
 

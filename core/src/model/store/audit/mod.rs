@@ -4,13 +4,14 @@ mod filter;
 mod row;
 mod term;
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 pub use filter::AuditFilter;
 pub use row::{AuditRow, AuditRowError, Usage};
 
 use super::etf::TermWriter;
 use crate::model::digest::{hex, hmac_sha256};
+use crate::model::key_path::changed_keys;
 
 /// The maximum size of a row's detail as JSON, in bytes. A larger one is stored as `{"truncated": true}`.
 const MAX_DETAIL_BYTES: usize = 64 << 10;
@@ -96,6 +97,13 @@ impl Entry {
     /// Sets the state before and after the change. Only keyed hashes of them are stored.
     pub fn subjects(self, before: Option<Value>, after: Option<Value>) -> Self {
         Self { before, after, ..self }
+    }
+
+    /// Adds `changed` to the detail, if there are both [subjects](Self::subjects): the keys in which they differ.
+    pub fn with_changed_keys(self) -> Self {
+        let subjects = self.before.as_ref().zip(self.after.as_ref());
+        let changed = subjects.map(|(before, after)| changed_keys(before, after));
+        self.detail(json!({"changed": changed}))
     }
 
     pub fn revision(self, revision: u64) -> Self {
