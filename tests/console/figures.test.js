@@ -24,7 +24,7 @@ test("a sink's dead letters and waiting deliveries open as exactly those, and on
   await until(async () => await countOf(node, 'scheduled') === 4);
   for (const path of ['/orders', '/mail']) delete worker.failures[path];
 
-  const { page, see, confirm } = await open(t, node, 'sinks');
+  const { page, see, click, accept } = await open(t, node, 'sinks');
   const row = page.locator('tr', { hasText: 'orders' });
   await row.getByRole('link', { name: '2', exact: true }).click();
   await see('State: waiting');
@@ -34,7 +34,8 @@ test("a sink's dead letters and waiting deliveries open as exactly those, and on
   await row.getByRole('link', { name: '3 dead letters' }).click();
   await see('Sink: orders');
   await until(async () => await rowCount(page) === 3);
-  await confirm('Resend all: matching dead letters');
+  await click('Resend all: matching dead letters');
+  await accept();
   await see('No dead letters match the filters');
   await until(() => ids.every((id) => worker.deliveries(id) === 1));
   assert.deepEqual((await node.api('/v1/dlq')).entries.map((own) => own.sink), ['mail', 'mail', 'mail']);
@@ -55,8 +56,9 @@ test('a resend to a paused sink counts in one unit, and names the pause', async 
   for (const path of ['/billing', '/chat']) delete worker.failures[path];
   await node.api('/v1/sinks/pause?source_id=shop&sink=chat', 'POST');
 
-  const { page, confirm } = await open(t, node, 'dead-letters');
-  await confirm('Resend all: matching dead letters');
+  const { page, click, accept } = await open(t, node, 'dead-letters');
+  await click('Resend all: matching dead letters');
+  await accept();
   await until(async () => /^6 deliveries resent · 3 delivered · 3 \w+ for a paused sink/.test(await page.locator('.job').textContent()));
 });
 

@@ -109,7 +109,8 @@ test('selected rows stay in view when newer ones arrive, and after Back', async 
     assert.ok(await page.getByLabel(`Select ${picked}`).isChecked());
   }
 
-  await lists[1].confirm('Resend selected: hooks');
+  await lists[1].click('Resend selected: hooks');
+  await lists[1].accept();
   await until(() => worker.deliveries(picked));
 });
 
