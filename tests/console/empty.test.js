@@ -13,7 +13,7 @@ const worker = await startWorker();
 const source = (name) => ({ dedupe: { header: 'x-id' }, sinks: [worker.sink(`/${name}`, { name })] });
 const node = await startNode({
   admin: { tokens: [{ name: 'operator', token: OPERATOR, scopes: ['*'] }, { name: 'support', token: SUPPORT, scopes: ['hooks:read'] }] },
-  sources: { shop: source('orders'), mail: source('mail') },
+  sources: { shop: source('orders'), mail: source('mail'), archived: { tenant: 'acme', sinks: [] } },
 });
 const id = await node.send('shop', '{}', { 'x-id': 'evt_shop' });
 const title = ({ page }) => page.locator('.empty strong').textContent();
@@ -21,8 +21,8 @@ const title = ({ page }) => page.locator('.empty strong').textContent();
 /** The address of each list with a filter that matches nothing, and its noun. */
 const LISTS = [
   ['hooks?source_id=mail', 'hooks'], ['hooks/unfinished?source_id=mail', 'unfinished deliveries'], ['traffic?source_id=mail', 'hooks in this range'],
-  ['dead-letters?source_id=mail', 'dead letters'], ['quarantine?source_id=mail', 'quarantined hooks'], ['sources?tenant_id=acme', 'sources'],
-  ['sources?search=acme', 'sources'], ['sinks?tenant_id=acme', 'sinks'], ['tail?source_id=mail', 'new events'], ['audit?actor=nobody', 'changes'],
+  ['dead-letters?source_id=mail', 'dead letters'], ['quarantine?source_id=mail', 'quarantined hooks'], ['sources?search=none', 'sources'],
+  ['sources?destination_name=none', 'sources'], ['sinks?tenant_id=acme', 'sinks'], ['tail?source_id=mail', 'new events'], ['audit?actor=nobody', 'changes'],
 ];
 
 test('every list names the filters that leave it empty, and can clear them', async (t) => {

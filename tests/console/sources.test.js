@@ -117,7 +117,7 @@ test('an edit is tried before it is saved, and keeps secrets and long numbers', 
   // The node does not move a secret to a section of another type, and does not store its redaction.
   await replace(field(page, 'Source'), '"type": "github"', '"type": "shopify"');
   await click('Save');
-  await see('verify.secret: is the placeholder [REDACTED]');
+  await see('verify.secret: a new type needs the secret to be entered again');
   await replace(field(page, 'Source'), 'shopify', 'github');
   await click('Save');
   await see('Revision 2 of this runtime source');
