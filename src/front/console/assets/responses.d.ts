@@ -32,7 +32,7 @@ declare namespace Api {
   type CountedUnit = "hooks" | "deliveries" | "attempts";
   type CoveredNodes = { node: string; inherited: Array<string>; elsewhere: Record<string, string>; silent_since?: Record<string, number> };
   type DeadLetterEntry = { id: string; source_id: string; tenant_id: string; seq: number; received_at: number | null; dead_lettered_at: number; size: number; content_type: string | null; event_type: string | null; sink: string; destination: string | null; attempts: number; reason_class: string; reason: string; response: string | null };
-  type DeadLetterPage = { total: number; entries: Array<DeadLetterEntry>; next_cursor: string | null };
+  type DeadLetterPage = { total: number; total_is_partial?: boolean; entries: Array<DeadLetterEntry>; next_cursor: string | null };
   type DeliveriesByState = { pending?: number; inflight?: number; dead?: number };
   type Delivery = { id: string | null; source_id: string; tenant_id: string | null; seq: number; received_at: number | null; sink: string; destination: string | null; state: DeliveryStatus; attempts: number; next_attempt_at: number | null; held_by: HeldBy | null; replay_id: string | null; last_error: string | null; response: string | null };
   type DeliveryPage = { deliveries: Array<Delivery>; next_cursor: string | null };
@@ -117,7 +117,7 @@ declare namespace Api {
   type ReloadReport = { status: ReloadStatus; changed: Array<string>; warnings: Array<string> };
   type ReloadStatus = "reloaded" | "unchanged" | "would_reload";
   type RemainingCopy = { kind: string; until: number | null; message: string };
-  type Replay = { id: string; kind: ReplayKind; state: ReplayState; filter: ReplayFilter; rate: number; max_lag_ms: number; created_at: number; updated_at: number; finished_at: number | null; unit: CountUnit; moved: number; scanned: number; total: number; skipped: number; skipped_by: Record<string, number>; delivered: number; dead: number; retried?: number; still_waiting?: StillWaiting; waiting: string | null; error: string | null; missing?: Array<Gap>; fleet?: CoveredNodes };
+  type Replay = { id: string; kind: ReplayKind; state: ReplayState; filter: ReplayFilter; rate: number; max_lag_ms: number; created_at: number; updated_at: number; finished_at: number | null; unit: CountUnit; moved: number; scanned: number; total: number; skipped: number; skipped_by: Record<string, number>; delivered: number; dead: number; queued_deliveries: number; paused_deliveries?: number; retried?: number; still_waiting?: StillWaiting; waiting: string | null; error: string | null; missing?: Array<Gap>; fleet?: CoveredNodes };
   type ReplayFilter = { source_id?: string; id?: string; tenant?: string; since?: number; until?: number; from?: number; to?: number; sinks?: Array<number | string>; force?: boolean; tenant_id?: string; event_type?: string; key?: string; outcome?: string; sink?: string; status?: string; text?: string; ids?: Array<string>; undelivered_only?: boolean; skipped?: boolean; to_sink?: string; keep_dead_letters?: boolean; filter?: Record<string, unknown>; clock_error_ms?: number };
   type ReplayKind = "dlq" | "archive" | "quarantine" | "lifecycle" | "search" | "resend";
   type ReplayList = { replays: Array<Replay> };
@@ -127,7 +127,7 @@ declare namespace Api {
   type ReplayedDeadLetters = { replay_id: string; replayed: DlqReplayCounts; interactive?: number; next_cursor: string | null; dry_run?: boolean };
   type RequestedReplayState = "running" | "paused" | "cancelled";
   type ResendAction = "retry" | "replay" | "copy" | "none";
-  type ResendPlan = { searched_at: number; since: number | null; until: number | null; matched: number; more: boolean; retry: number; replay: number; copy: number; repeats: number; unchecked: number; moved: number; retried: number; skipped_by: Record<string, number>; still_waiting: StillWaiting; paused: boolean; sinks: Array<string>; incomplete: boolean; fleet?: CoveredNodes };
+  type ResendPlan = { searched_at: number; since: number | null; until: number | null; matched: number; more: boolean; retry: number; replay: number; copy: number; repeats: number; unchecked: number; moved: number; queued_deliveries: number; retried: number; skipped_by: Record<string, number>; still_waiting: StillWaiting; paused: boolean; sinks: Array<string>; incomplete: boolean; fleet?: CoveredNodes };
   type ResendReport = { id: string; searched_at: number; sinks: Array<ResendResult> };
   type ResendResult = { sink: string; action: ResendAction; repeats: boolean; paused: boolean; reason: string | null; message: string };
   type RestoreArchiveState = "none" | "pending" | "read";
