@@ -45,7 +45,7 @@ test('a hook behind a rate limit shows when its turn comes', async (t) => {
   const node = await startNode({ sources: { shop: { sinks: [sink('limited', { rate_limit: { rate: 1 / 3600, burst: 3 } })] } } });
   const id = (await sendSome(node, 4)).at(-1);
   const { see } = await open(t, node, `hooks/${id}`);
-  await see(/rate limit.*(hour|minutes)/);
+  await see(/Waits at least \d\d minutes more for the sink's rate_limit/);
 });
 
 test('a resend to a paused sink counts in one unit, and names the pause', async (t) => {

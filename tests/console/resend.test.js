@@ -70,7 +70,7 @@ test('each state of a hook has the same effect from its page and from a search, 
   async function fromSearch(tabs, _, { id, actions, is_quarantined }) {
     for (const { page, click, see } of tabs) {
       await page.bringToFront();
-      if (is_quarantined) return see('No hooks with this text');
+      if (is_quarantined) return see('No hooks match the filters');
       await click('Resend all matches: hooks');
       if (Object.values(actions).includes('copy')) await page.getByLabel('All: 1 hook').check();
       await see('Resend 1 hook?');
