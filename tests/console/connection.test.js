@@ -36,6 +36,24 @@ test('twenty tabs work, and their tails share one stream', async (t) => {
   await shows(tails[5], await node.send('mail'));
 });
 
+test('a tab takes the stream from one that is suspended', async (t) => {
+  const node = await start();
+  const reading = await open(t, node, 'tail');
+  await isLive(reading);
+  const waiting = await reading.newTab('tail');
+  await isLive(waiting);
+
+  const debug = await reading.page.context().newCDPSession(reading.page);
+  await debug.send('Debugger.enable');
+  await debug.send('Debugger.pause');
+  await waiting.page.getByText('gap', { exact: true }).waitFor({ timeout: 90_000 });
+  await shows(waiting, await node.send('shop'));
+
+  await debug.send('Debugger.disable');
+  await shows(reading, await node.send('shop'));
+  await until(async () => /^ankusa_tail_readers\S* 1$/m.test(await (await fetch(`${node.url}/metrics`)).text()));
+});
+
 test('the tail marks the gap of a restart, and links to the hooks of that time', async (t) => {
   const node = await start();
   const ui = await open(t, node, 'tail?event=accepted');
@@ -47,7 +65,12 @@ test('the tail marks the gap of a restart, and links to the hooks of that time',
   await node.restart();
   const missed = await node.send('shop');
   await ui.see('connecting');
+
+  // A node that is stopping ends each stream at once.
+  let streams = 0;
   await ui.page.unroute('**/v1/tail');
+  await ui.page.route('**/v1/tail', (route) => (++streams <= 2 ? route.fulfill({ body: '' }) : route.continue()));
+  await until(() => streams > 2);
   await isLive(ui);
   await shows(ui, await node.send('shop'));
   assert.deepEqual(await events(ui), ['accepted', 'gap', 'accepted']);

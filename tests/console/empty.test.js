@@ -12,7 +12,7 @@ after(stopAll);
 const worker = await startWorker();
 const source = (name) => ({ dedupe: { header: 'x-id' }, sinks: [worker.sink(`/${name}`, { name })] });
 const node = await startNode({
-  admin: { tokens: [{ name: 'operator', token: OPERATOR, scopes: ['*'] }, { name: 'support', token: SUPPORT, scopes: ['hooks:read'] }] },
+  admin: { tokens: [{ name: 'operator', token: OPERATOR, scopes: ['*'] }, { name: 'support', token: SUPPORT, scopes: ['hooks:read', 'sources:read'] }] },
   sources: { shop: source('orders'), mail: source('mail'), archived: { tenant: 'acme', sinks: [] } },
 });
 const id = await node.send('shop', '{}', { 'x-id': 'evt_shop' });
@@ -54,6 +54,12 @@ test('no list claims to be empty if its request is rejected or fails', async (t)
 test('a search without history:read names that scope', async (t) => {
   const ui = await open(t, node, 'hooks?q=evt_shop', SUPPORT);
   assert.equal(await title(ui), 'Missing scope history:read');
+});
+
+test('the sources are listed for a token that may not read their health', async (t) => {
+  const { page, see } = await open(t, node, 'sources?tenant_id=default', SUPPORT);
+  await see('Missing scope sinks:read');
+  assert.deepEqual(await page.locator('a.main').allTextContents(), ['mail', 'shop']);
 });
 
 test('an id that the filters hide is found', async (t) => {

@@ -1,6 +1,7 @@
 // The console asks before a change that harms deliveries, and keeps the user's unfinished work.
 
 import assert from 'node:assert/strict';
+import { createHmac } from 'node:crypto';
 import { after, test } from 'node:test';
 import { open, startNode, startWorker, stopAll, until } from './harness.js';
 
@@ -85,6 +86,14 @@ test('the edits of a source survive a visit to another view, and closing the tab
   await page.reload();
 });
 
+test('a key that is written twice is an error, because saving would drop one value', async (t) => {
+  await createSource('twice', 0);
+  const { page, see, click } = await open(t, node, 'sources/acme.twice?edit=true');
+  await replace(field(page, 'sinks[1]'), '{', '{"name": "other",');
+  await click('Save');
+  await see('name: is written twice');
+});
+
 test('a new URL with a masked secret says that it needs the secret', async (t) => {
   await createSource('signed', 0, [{ name: 'worker', url: sink('signed').url, secret: 'whsec_dGhlLXNlY3JldC1vZi10aGUtd29ya2VyLTEyMzQ1' }]);
   const { page, see, click } = await open(t, node, 'sources/acme.signed');
@@ -146,13 +155,15 @@ test('dead letters are purged after a question with their number, and a later on
 
 test('a runtime source is deleted after a question with its deliveries, also if one arrives meanwhile', async (t) => {
   await createSource('doomed', 0);
+  await node.api('/v1/tenants/acme/sources/doomed', 'PATCH', { verify: { type: 'github', secret: 'a-secret' }, on_verify_failure: 'quarantine' });
+  await node.send('acme.doomed');
   const { page, see, click } = await open(t, node, 'sources/acme.doomed');
   await click('Delete: acme.doomed');
-  assert.match(await question(page), /no waiting deliveries/);
-  await node.send('acme.doomed');
+  assert.match(await question(page), /no waiting deliveries.*1 quarantined hook/);
+  await node.send('acme.doomed', '{}', { 'x-hub-signature-256': `sha256=${createHmac('sha256', 'a-secret').update('{}').digest('hex')}` });
   await answer(page, 'Delete');
   await see('It has 2 waiting deliveries');
-  assert.equal((await stored('doomed')).revision, 1);
+  assert.equal((await stored('doomed')).revision, 2);
 
   await answer(page, 'Delete');
   await see('Deleted the source acme.doomed');

@@ -3,33 +3,27 @@
 // A browser opens only six connections to a host, and a stream occupies one. So the tab that holds a lock reads the stream,
 // and passes each batch to the others. The node stores no events: those between two streams are lost, and reported as a gap.
 
-import { ROOT, nodeNow, send, sleep } from './api.js';
+import { ApiError, ROOT, nodeNow, send, sleep } from './api.js';
 
 const NAME = `ankusa.events ${ROOT.pathname}`;
 const RECONNECT_MS = 1000;
-/** The node sends a line at least every 10 seconds. A connection that has died, as with a tunnel, reports no error. */
+/** The node sends a line at least every 10 seconds. Neither a connection that has died nor a suspended tab reports an error. */
 const SILENCE_MS = 25_000;
 
-/** A message between tabs. `stream` identifies the connection, and is null once that has ended. @typedef {{stream: number | null, events: Api.TailEvent[]}} Batch */
+/** A message between tabs. `stream` identifies the connection, and `events` is null once that has ended. @typedef {{stream: number, events: Api.TailEvent[] | null}} Batch */
 
 /**
  * Reads one stream until it ends. An empty batch announces its start. Throws if it cannot be opened.
  * @param {AbortSignal} signal @param {(events: Api.TailEvent[]) => void} onEvents
  */
 async function readStream(signal, onEvents) {
-  const silence = new AbortController();
-  const watch = () => setTimeout(() => silence.abort(), SILENCE_MS);
-  let timer = watch();
-  const { body } = await send('GET', 'v1/tail', {}, { signal: AbortSignal.any([signal, silence.signal]) });
+  const { body } = await send('GET', 'v1/tail', {}, { signal });
   const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
   onEvents([]);
 
   for (let rest = ''; ;) {
     const chunk = await reader?.read().catch(() => undefined);
-    clearTimeout(timer);
     if (!chunk || chunk.done) return;
-    timer = watch();
-
     const lines = (rest + chunk.value).split('\n');
     rest = lines.pop() ?? '';
     onEvents(lines.filter(Boolean).map((line) => JSON.parse(line)));
@@ -41,40 +35,52 @@ async function readStream(signal, onEvents) {
  * @param {Page} page @param {(update: LiveUpdate) => void} onUpdate
  */
 export async function followEvents({ signal, kept }, onUpdate) {
-  /** The stream of the last batch. @type {number | null} */
-  let followed = null;
-  const receive = (/** @type {Batch} */ { stream, events }) => {
-    // The time is kept with the view, so that returning to it also reports a gap.
-    const gap = stream !== null && stream !== followed && kept.receivedAt ? { from: kept.receivedAt, to: nodeNow() } : undefined;
-    followed = stream;
-    if (stream !== null) kept.receivedAt = nodeNow();
-    onUpdate({ isLive: stream !== null, events, gap });
+  /** Ends this tab's wait for the lock, or its stream. */
+  let turn = new AbortController();
+  let silenceTimer = 0;
+  const watchSilence = () => {
+    clearTimeout(silenceTimer);
+    silenceTimer = setTimeout(() => turn.abort(), SILENCE_MS);
   };
 
-  // A tab that joins sends null, and the reading tab responds with an empty batch. Without locks, which a page that is neither
-  // local nor served over TLS lacks, each tab reads for itself.
+  /** The stream of the last events. @type {number | null} */
+  let followed = null;
+  const receive = (/** @type {Batch} */ { stream, events }) => {
+    if (!events) return stream === followed && onUpdate({ isLive: false, events: [] });
+
+    // The time is kept with the view, so that returning to it also reports a gap.
+    const gap = stream !== followed && kept.receivedAt ? { from: kept.receivedAt, to: nodeNow() } : undefined;
+    followed = stream;
+    kept.receivedAt = nodeNow();
+    watchSilence();
+    return onUpdate({ isLive: true, events, gap });
+  };
+
+  // Without locks, which a page that is neither local nor served over TLS lacks, each tab reads for itself.
   const tabs = new BroadcastChannel(navigator.locks ? NAME : String(Math.random()));
   /** The stream that this tab reads. @type {number | null} */
   let own = null;
-  const publish = (/** @type {Api.TailEvent[]} */ events) => {
-    tabs.postMessage({ stream: own, events });
-    receive({ stream: own, events });
+  const publish = (/** @type {Batch} */ batch) => {
+    own = batch.events && batch.stream;
+    tabs.postMessage(batch);
+    receive(batch);
   };
-  tabs.onmessage = ({ data }) => (data ? receive(data) : own !== null && publish([]));
-  tabs.postMessage(null);
+  // A tab that begins to wait sends null, and the reading tab responds with an empty batch.
+  tabs.onmessage = ({ data }) => (data ? receive(data) : own !== null && publish({ stream: own, events: [] }));
 
-  const read = async () => {
-    const stream = Math.random();
-    await readStream(signal, (events) => {
-      own = stream;
-      publish(events);
-    });
-    own = null;
-    publish([]);
-  };
-  while (!signal.aborted) {
-    await (navigator.locks?.request(NAME, { signal }, read) ?? read()).catch((error) => onUpdate({ isLive: false, events: [], error }));
-    await sleep(RECONNECT_MS, signal);
+  for (let wasSilent = false; !signal.aborted; await sleep(RECONNECT_MS, signal)) {
+    turn = new AbortController();
+    const [ended, stream] = [AbortSignal.any([signal, turn.signal]), Math.random()];
+    const read = () => readStream(ended, (events) => publish({ stream, events })).then(() => publish({ stream, events: null }));
+    watchSilence();
+    tabs.postMessage(null);
+
+    // A suspended tab keeps its lock, so a silence entitles another to take it. The request of the tab that loses it fails.
+    await (navigator.locks?.request(NAME, wasSilent ? { steal: true } : { signal: ended }, read) ?? read())
+      .catch((error) => onUpdate({ isLive: false, events: [], error: error instanceof ApiError ? error : undefined }));
+    wasSilent = turn.signal.aborted;
+    turn.abort();
   }
+  clearTimeout(silenceTimer);
   tabs.close();
 }

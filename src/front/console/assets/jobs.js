@@ -134,12 +134,13 @@ function controls(job, after) {
 /** @param {Api.Replay} job @param {() => void} after */
 function entry(job, after) {
   const [tone, title] = verdict(job);
-  const { ids, to_sink, keep_dead_letters, undelivered_only, ...filter } = job.filter;
+  // The node shows only a hash of the searched text.
+  const { ids, text, to_sink, keep_dead_letters, undelivered_only, ...filter } = job.filter;
   const counts = [job.state === 'running' && `${number(job.queued_deliveries)} queued`, job.moved && `${number(job.delivered)} delivered`, job.dead && `${number(job.dead)} failed again`, ...skips(job)];
   return h(`div.notice.job.${tone}`, {},
-    h('div', {}, h('p', {}, h('strong', {}, title), counts.filter(Boolean).map((text) => ` · ${text}`)),
+    h('div', {}, h('p', {}, h('strong', {}, title), counts.filter(Boolean).map((figure) => ` · ${figure}`)),
       isLive(job) && h('progress', { max: Math.max(job.total, 1), value: job.scanned, 'aria-label': 'Progress' }),
-      h('p.muted', {}, 'Started at ', time(job.created_at), Boolean(to_sink) && ` · ${keep_dead_letters ? 'copies ' : ''}to ${to_sink}`, Boolean(undelivered_only) && ' · only those not delivered', ids ? ' · selected hooks' : described(filter) && ` · ${described(filter)}`),
+      h('p.muted', {}, 'Started at ', time(job.created_at), Boolean(to_sink) && ` · ${keep_dead_letters ? 'copies ' : ''}to ${to_sink}`, Boolean(undelivered_only) && ' · only those not delivered', ids ? ' · selected hooks' : [text && ' · a search in the bodies', described(filter) && ` · ${described(filter)}`]),
       Boolean(job.retried) && h('p', {}, 'A waiting delivery can fail again, and then stays among the ', h('a', { href: route('hooks/unfinished') }, 'unfinished deliveries'), '.'),
       h('p', {}, prose(job.error) ?? (job.waiting && `Waiting: ${words(job.waiting)}`))),
     controls(job, after));

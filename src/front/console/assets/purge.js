@@ -23,7 +23,8 @@ async function purgeAll(selections, dry_run) {
 }
 
 /** @param {number} unarchived */
-const kept = (unarchived) => unarchived > 0 && `The node keeps ${count(unarchived, 'dead letter')} whose hook is not in the archive, because it has no other copy.`;
+const kept = (unarchived) => unarchived > 0 && `The node keeps ${count(unarchived, 'dead letter')} whose hook is not in the archive, because it has no other copy. `
+  + 'If the archive is on, try again in a minute.';
 
 /** Purges dead letters, if the user confirms. @param {Page} page @param {Query[]} selections @returns {Promise<import('./actions.js').Result | null>} */
 export async function purge({ signal }, selections) {

@@ -80,12 +80,21 @@ function jsonField(value) {
   return { ...textField(pretty(Object.fromEntries(Object.entries(rest).filter(([, own]) => own !== undefined)))), template: hasTemplate ? textField(body) : null };
 }
 
+/** Returns a key that valid JSON has twice in one object. Parsing keeps only its last value. @param {string} text */
+function repeatedKey(text) {
+  const keysOf = (/** @type {string} */ json) => [...json.matchAll(/("(?:[^"\\]|\\.)*")(\s*:)?/g)].flatMap(([, quoted, colon]) => (colon ? JSON.parse(quoted) : []));
+  const [written, kept] = [text, JSON.stringify(JSON.parse(text))].map((json) => Map.groupBy(keysOf(json), String));
+  return [...written].find(([key, uses]) => uses.length !== kept.get(key)?.length)?.[0];
+}
+
 /** Returns a field's object. If it has none, shows why and returns null. @param {ReturnType<typeof textField>} field @param {boolean} isSettings */
 function objectIn({ input, show }, isSettings) {
   try {
     const value = parseExact(input.value);
     if (!input.value.trimStart().startsWith('{')) throw new TypeError('Expected a JSON object');
     if (isSettings && 'sinks' in value) throw new TypeError('Write each sink in its own field below');
+    const repeated = repeatedKey(input.value);
+    if (repeated !== undefined) throw new TypeError(`${repeated}: is written twice`);
     show([], []);
     return value;
   } catch (error) {

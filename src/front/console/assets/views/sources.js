@@ -1,14 +1,16 @@
 // Each source with its URL and its health, and the filters and the health of its sinks.
 
 import { action } from '../actions.js';
-import { change, get, getConfig } from '../api.js';
+import { change, get, getConfig, list } from '../api.js';
 import { h } from '../dom.js';
-import { count, duration, number, words } from '../format.js';
-import { badge, failure, filterOf, filteredHeading, filters, go, noRows, region, route, table, time } from '../widgets.js';
+import { count, duration, explain, number, words } from '../format.js';
+import { badge, card, failure, filterOf, filteredHeading, filters, go, noRows, notice, region, route, table, time } from '../widgets.js';
 import { waitingRoute } from './deliveries.js';
 import { controls, needsAttention, sinkLink } from './sinks.js';
 
 const SHOWN = 50;
+/** The most sources in a list without their health. */
+const LISTED = 500;
 const HEALTHY = ['ok', 'idle', 'disabled'];
 /** @type {Parameters<typeof filters>[2]} */
 const FIELDS = [['source_id', 'Source', 'any'], ['tenant_id', 'Tenant', 'any'], ['destination_name', 'Destination', 'any']];
@@ -63,8 +65,20 @@ async function ingestOrigin() {
 /** @param {string} id */
 export const sourceRoute = (id) => route(`sources/${encodeURIComponent(id)}`);
 
-/** A card for each source that matches `query`. @param {Page} page @param {Query} query @param {boolean} isDirect @param {() => Child} nothing replaces an empty list */
-export function sourceCards(page, { search, destination_name, ...query }, isDirect, nothing) {
+/** Lists the sources for a token that may not read their health. @param {Query} filter @param {unknown} error names the missing scope @param {() => Child} nothing */
+async function withoutHealth({ search, destination_name, source_id, tenant_id }, error, nothing) {
+  const listed = await list('v1/sources', 'entries', { search: source_id ?? search ?? tenant_id, destination_name }, LISTED).catch(() => Promise.reject(error));
+  const rows = listed.rows.filter((own) => own.source_id === (source_id ?? own.source_id) && own.tenant === (tenant_id ?? own.tenant));
+  return [notice('plain', 'The health of the sources is not shown', explain(error).join('. ')),
+    rows.length === 0 ? nothing() : card(null, table(rows, [
+      ['Source', (own) => h('a.main', { href: sourceRoute(own.source_id) }, own.source_id)],
+      ['Path', (own) => h('span.mono.wrap', {}, own.ingest_path)]])),
+    listed.more && h('p.muted', {}, `Showing the first ${number(LISTED)} sources. Search to find others.`)];
+}
+
+/** A card for each source that matches `filter`. @param {Page} page @param {Query} filter @param {boolean} isDirect @param {() => Child} nothing replaces an empty list */
+export function sourceCards(page, filter, isDirect, nothing) {
+  const { search, destination_name, ...query } = filter;
   const origin = ingestOrigin();
   /** The sources of each tenant, read once. Without `sources:read`, there are none. @type {Map<string, Promise<Api.Source[]>>} */
   const tenants = new Map();
@@ -96,7 +110,7 @@ export function sourceCards(page, { search, destination_name, ...query }, isDire
         ['', (own) => !isDirect && controls(page, own, view.refresh)],
       ]));
   };
-  const view = region(page, async () => {
+  const load = async () => {
     /** @type {[{sinks: Api.SinkStatus[]}, Api.SourceHealth[], {sources: Api.CatchUpStatus[]}]} */
     const [{ sinks }, listed, catching] = await Promise.all([get('v1/sinks', query), healthOf({ ...query, limit: search ? 10_000 : 1000 }), get('v1/catch-up')]);
     const health = new Map(listed.map((own) => [own.source_id, own]));
@@ -114,7 +128,8 @@ export function sourceCards(page, { search, destination_name, ...query }, isDire
     if (groups.length > SHOWN) groups.sort((a, b) => isFailing(b) - isFailing(a));
     return [await Promise.all(groups.slice(0, SHOWN).map((group) => section(group, health.get(group[0]), catching.sources.find((own) => own.source_id === group[0])))),
       groups.length > SHOWN && h('p.muted', {}, `Showing ${SHOWN} of ${number(groups.length)} sources, failing and paused ones first. Search to find others.`)];
-  }, 2000);
+  };
+  const view = region(page, () => load().catch((error) => (error.status === 403 && !page.id ? withoutHealth(filter, error, nothing) : Promise.reject(error))), 2000);
   return view.element;
 }
 

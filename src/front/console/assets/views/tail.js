@@ -7,7 +7,7 @@ import { badge, card, copyable, failure, filterOf, filteredHeading, filters, hoo
 
 const SHOWN = 200;
 const DRAW_MS = 250;
-/** Widens the search for the hooks of a gap, whose times come from a clock that has whole seconds. */
+/** The uncertainty of a gap's times, which come from a clock that has whole seconds. */
 const GAP_MARGIN_MS = 2000;
 /** @type {Parameters<typeof filters>[2]} */
 const FIELDS = [['source_id', 'Source', 'any'], ['event', 'Event', ['accepted', 'duplicate', 'quarantined', 'rejected', 'delivered', 'failed', 'dead']]];
@@ -29,6 +29,13 @@ function detail(row, source_id) {
   const { from, to } = row.gap;
   return ['Events since ', time(from), ' may be missing. ',
     h('a', { href: route('hooks', { source_id, since: from - GAP_MARGIN_MS, until: to + GAP_MARGIN_MS }) }, 'Hooks of that time')];
+}
+
+/** A node that is stopping ends each new stream at once, so a gap can continue the previous one. @param {TailRow[]} rows newest first @param {Period} gap */
+function addGap(rows, { from, to }) {
+  const previous = rows[0]?.gap;
+  const continues = previous && from - previous.to <= GAP_MARGIN_MS;
+  rows.splice(0, continues ? 1 : 0, { event: 'gap', at: to, gap: { from: continues ? previous.from : from, to } });
 }
 
 /** @param {Page} page */
@@ -64,7 +71,7 @@ export function liveTail(page) {
 
   followEvents(page, (update) => {
     const { gap, events } = (latest = update);
-    if (gap) rows.unshift({ event: 'gap', at: gap.to, gap });
+    if (gap) addGap(rows, gap);
     rows.unshift(...events.filter(isWanted).slice(-SHOWN).reverse());
     rows.splice(SHOWN);
     isStale = true;
