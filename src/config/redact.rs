@@ -138,7 +138,7 @@ fn redacted_value() -> Value {
     Value::from(REDACTED)
 }
 
-/// The reason that the redacted values of a section do not stand for the stored ones.
+/// The reason that the redacted values of a section cannot be replaced by the stored ones.
 #[derive(Clone, Copy, Debug)]
 enum WithheldBecause {
     /// No stored sink has this address, or `catch_up` or `auth` has another one.

@@ -66,7 +66,7 @@ test('the tail marks the gap of a restart, and links to the hooks of that time',
   const missed = await node.send('shop');
   await ui.see('connecting');
 
-  // A node that is stopping ends each stream at once.
+  // A node that is stopping ends each stream immediately.
   let streams = 0;
   await ui.page.unroute('**/v1/tail');
   await ui.page.route('**/v1/tail', (route) => (++streams <= 2 ? route.fulfill({ body: '' }) : route.continue()));

@@ -1,4 +1,4 @@
-// A list without rows says whether there are none, the filters hide them, or they could not be read.
+// A list without rows reports whether there are none, the filters hide them, or they could not be read.
 
 import assert from 'node:assert/strict';
 import { mkdtemp, rename, writeFile } from 'node:fs/promises';

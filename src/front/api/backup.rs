@@ -107,7 +107,7 @@ async fn verify(
     }))
 }
 
-/// Runs a job that takes a backup, and records its result in the audit trail.
+/// Runs a job that creates a backup, and records its result in the audit trail.
 async fn audited<T>(
     api: Api,
     entry: Entry,

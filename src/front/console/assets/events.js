@@ -75,7 +75,7 @@ export async function followEvents({ signal, kept }, onUpdate) {
     watchSilence();
     tabs.postMessage(null);
 
-    // A suspended tab keeps its lock, so a silence entitles another to take it. The request of the tab that loses it fails.
+    // A suspended tab keeps its lock, so after a silence another tab steals it. The request of the tab that loses it fails.
     await (navigator.locks?.request(NAME, wasSilent ? { steal: true } : { signal: ended }, read) ?? read())
       .catch((error) => onUpdate({ isLive: false, events: [], error: error instanceof ApiError ? error : undefined }));
     wasSilent = turn.signal.aborted;

@@ -105,7 +105,7 @@ export function problem(error, remark) {
 }
 
 /**
- * Stands in for a list without rows. It reports that there are none only if the list was read completely, and without filters.
+ * Explains a list without rows. It reports that there are none only if the list was read completely, and without filters.
  * @param {string} noun in the plural
  * @param {object} causes
  * @param {Child} causes.advice describes the rows that the list would have

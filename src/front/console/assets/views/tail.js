@@ -31,7 +31,7 @@ function detail(row, source_id) {
     h('a', { href: route('hooks', { source_id, since: from - GAP_MARGIN_MS, until: to + GAP_MARGIN_MS }) }, 'Hooks of that time')];
 }
 
-/** A node that is stopping ends each new stream at once, so a gap can continue the previous one. @param {TailRow[]} rows newest first @param {Period} gap */
+/** A node that is stopping ends each new stream immediately, so a gap can continue the previous one. @param {TailRow[]} rows newest first @param {Period} gap */
 function addGap(rows, { from, to }) {
   const previous = rows[0]?.gap;
   const continues = previous && from - previous.to <= GAP_MARGIN_MS;
