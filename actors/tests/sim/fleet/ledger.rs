@@ -282,6 +282,11 @@ impl Ledger {
         self.nodes[host].erased.push((self.now_ms, hooks));
     }
 
+    /// Whether any node has begun to erase a tenant.
+    pub fn has_erase(&self) -> bool {
+        !self.erased_through_ms.is_empty() || self.nodes.iter().any(|node| !node.erasing.is_empty())
+    }
+
     /// The node has written its status, in an orderly stop or otherwise.
     pub fn wrote_status(&mut self, host: Host, is_stopping: bool) {
         let is_empty = self.owed(host).next().is_none();

@@ -291,7 +291,12 @@ impl World {
             }
             // A rescue writes only segments.
             let own_prefix = name(host) + if is_child { "/archive/" } else { "/" };
-            if is_write && !key.starts_with(&own_prefix) {
+            // An erase also blanks its hooks in the segments that a node has inherited.
+            let may_blank = !is_child
+                && verb.starts_with("put")
+                && key.contains("/archive/")
+                && self.ledger().has_erase();
+            if is_write && !key.starts_with(&own_prefix) && !may_blank {
                 self.ledger().object("own_prefix", format!("host {host}: {line}"));
             }
         }

@@ -45,7 +45,8 @@ async fn an_archive_job_keeps_its_filter_through_a_restart() {
     let job = world.ended(&id).await;
     assert_eq!(world.replayed(PLAIN, &id), [r#"{"n":2}"#, r#"{"n":3}"#]);
     assert_eq!((counts(&job), &job["skipped_by"]), ([2, 1, 4, 0], &json!({"undecided": 1})));
-    assert_eq!(job["filter"]["filter"], request["filter"]);
+    // A filter can name a person, so a finished job keeps only its digest.
+    assert!(job["filter"]["filter"].as_str().unwrap().starts_with("sha256:"));
 
     for invalid in [
         and(&range, json!({"filter": {"jsn.n": 1}})),
