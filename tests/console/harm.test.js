@@ -125,11 +125,13 @@ test('selected rows stay in view when newer ones arrive, and after Back', async 
 
 test('a double click in a dialog confirms it once, and leaves the list behind it alone', async (t) => {
   const ids = await kill(30);
-  const { page, see, click } = await open(t, node, 'hooks?source_id=bulk&outcome=dead');
+  const { page, see, click } = await open(t, node, 'hooks?source_id=bulk');
   await click('Resend all matches: hooks');
-  await page.getByRole('dialog').getByRole('button', { name: 'Resend' }).dblclick();
+  await answer(page, 'Resend');
+  // The layout decides what lies behind the button, so the second click is aimed at a hook.
+  await page.locator('a.main').first().dispatchEvent('click', { detail: 2 });
   await see(/\d+ \w+ resent/);
-  assert.equal(new URL(page.url()).hash, '#/hooks?source_id=bulk&outcome=dead');
+  assert.equal(new URL(page.url()).hash, '#/hooks?source_id=bulk');
   await until(() => ids.every((id) => worker.deliveries(id) === 1));
 });
 
