@@ -22,7 +22,7 @@ const title = ({ page }) => page.locator('.empty strong').textContent();
 const LISTS = [
   ['hooks?source_id=mail', 'hooks'], ['hooks/unfinished?source_id=mail', 'unfinished deliveries'], ['traffic?source_id=mail', 'hooks in this range'],
   ['dead-letters?source_id=mail', 'dead letters'], ['quarantine?source_id=mail', 'quarantined hooks'], ['sources?search=none', 'sources'],
-  ['sources?destination_name=none', 'sources'], ['sinks?tenant_id=acme', 'sinks'], ['tail?source_id=mail', 'new events'], ['audit?actor=nobody', 'changes'],
+  ['sources?destination_name=none', 'sources'], ['sinks?tenant_id=acme', 'sinks'], ['tail?source_id=mail', 'new events'], ['audit?actor=none', 'changes'],
 ];
 
 test('every list names the filters that leave it empty, and can clear them', async (t) => {

@@ -94,7 +94,7 @@ test('a key that is written twice is an error, because saving would drop one val
   await see('name: is written twice');
 });
 
-test('a new URL with a masked secret says that it needs the secret', async (t) => {
+test('a new URL with a masked secret gets an error that requests the secret', async (t) => {
   await createSource('signed', 0, [{ name: 'worker', url: sink('signed').url, secret: 'whsec_dGhlLXNlY3JldC1vZi10aGUtd29ya2VyLTEyMzQ1' }]);
   const { page, see, click } = await open(t, node, 'sources/acme.signed');
   await click('Edit');

@@ -1,4 +1,4 @@
-// The command that a hook's page offers for a local handler, run as the page says: through `ssh`, to a server on loopback.
+// The command that a hook's page offers for a local handler, run as the page describes: through `ssh`, to a server on loopback.
 
 import assert from 'node:assert/strict';
 import { execFile, execFileSync, spawn } from 'node:child_process';
