@@ -60,7 +60,7 @@ build_own_crates() {
 case \${CARGO_PKG_NAME:-}:\${CARGO_CRATE_NAME:-} in
   *:build_script_build) ;;
   ankusa-core:*) exec "\$@" $coverage -Copt-level=1 -Clto=off -Cdebug-assertions=on ;;
-  ankusa-actors:* | ankusa-blob:* | ankusa-node:* | ankusa-fuzz:*) exec "\$@" $coverage ;;
+  ankusa-actors:* | ankusa-blob:* | ankusa-io:* | ankusa-node:* | ankusa-fuzz:*) exec "\$@" $coverage ;;
 esac
 exec "\$@"
 END

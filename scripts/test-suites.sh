@@ -86,7 +86,7 @@ steps_of_contracts() {
   programs '^tests/config/'
 }
 
-# `make test-all`: the node's tests that `first` leaves out. The unit tests of src/ and all whole nodes also run again, because
+# `make test-all`: the node's tests that `first` leaves out. The unit tests of src/ and io/ and all whole nodes also run again, because
 # this build has the brokers.
 select_all() {
   packages=--test-all tools='python node kafka'
@@ -95,7 +95,7 @@ select_all() {
 steps_of_all() {
   local script
   # Cargo cannot select the unit tests of one library, so the others were built too.
-  programs '^src/|(^|/)tests/'
+  programs '^(io/)?src/|(^|/)tests/'
   echo 'deploy/monitoring/alerts_test.yml: promtool test rules deploy/monitoring/alerts_test.yml'
   echo "doc tests: cargo test --doc $with_brokers"
   for script in tests/{manual/runbook,manual/deploy,deploy/configurations}.sh; do printf '%s: %s "$ankusa"\n' "$script" "$script"; done

@@ -1,29 +1,24 @@
 //! Ankusa node: a self-hosted webhook receiver that acknowledges a hook only once it is durable.
 //!
-//! This package contains the node's I/O: configuration, disk, network and clock. Its logic is in `ankusa-actors`.
+//! This package contains the command line, the configuration and the admin API, and assembles the node. The logic is in
+//! `ankusa-actors`, and the I/O of each hook is in `ankusa-io`.
 
 mod cli;
 pub mod config;
-mod credentials;
 pub mod front;
-pub mod host;
-mod intake;
-#[cfg(feature = "kafka")]
-mod kafka;
 pub mod node;
 mod offline;
 mod preflight;
-mod priority;
-#[cfg(feature = "redis")]
-mod redis_sources;
-pub mod rocks;
-pub mod sinks;
 mod sources;
 pub mod telemetry;
 
 use std::process::ExitCode;
 
 pub use ankusa_blob as blob;
+#[cfg(feature = "redis")]
+use ankusa_io::redis_sources;
+use ankusa_io::{credentials, intake, priority};
+pub use ankusa_io::{host, rocks, sinks};
 use mimalloc::MiMalloc;
 
 /// The allocator of every binary that links this library.
@@ -48,7 +43,7 @@ fn run_command(commit: Option<&str>, args: impl Iterator<Item = String>) -> Exit
 
     // The process exits when this returns, so finish the work of the background threads.
     #[cfg(feature = "kafka")]
-    kafka::wait_for_closing();
+    ankusa_io::kafka::wait_for_closing();
     telemetry::logs::flush();
     code
 }

@@ -4,9 +4,9 @@
 
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../../src/front/http/frames.rs"]
+#[path = "../../io/src/front/http/frames.rs"]
 mod frames;
-#[path = "../../src/front/http/framing.rs"]
+#[path = "../../io/src/front/http/framing.rs"]
 mod framing;
 
 use frames::Http2Framing;

@@ -5,7 +5,7 @@
 
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../../src/sinks/spelling.rs"]
+#[path = "../../io/src/sinks/spelling.rs"]
 mod spelling;
 
 use spelling::SpelledNames;

@@ -31,7 +31,7 @@ use libfuzzer_sys::fuzz_target;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::runtime::{Builder, Runtime};
 
-#[path = "../../src/front/http/framing.rs"]
+#[path = "../../io/src/front/http/framing.rs"]
 mod framing;
 
 use framing::Http1Framing;

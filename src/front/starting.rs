@@ -137,7 +137,7 @@ pub(crate) async fn serve(
         let last_error = matches!(acceptor, Acceptor::Unix(_)).then(LastError::subscribe);
         let service =
             Arc::new(BootResponder { liveness, detail, phase: phase.clone(), since, last_error });
-        Server::start_behind(proxies, acceptor, terms, service)
+        Server::start_behind(proxies, acceptor, terms, BootService(service))
     };
     let servers: Vec<_> = listeners.into_iter().map(start).collect();
 
@@ -241,7 +241,10 @@ impl BootResponder {
     }
 }
 
-impl Serve for Arc<BootResponder> {
+#[derive(Clone)]
+struct BootService(Arc<BootResponder>);
+
+impl Serve for BootService {
     type Body = Full<Bytes>;
     type Error = Unanswered;
 
@@ -250,7 +253,7 @@ impl Serve for Arc<BootResponder> {
         request: Request<Incoming>,
         _origin: Origin,
     ) -> impl Future<Output = IngestResult> + Send + 'static {
-        let mut response = self.respond(request.method(), request.uri().path());
+        let mut response = self.0.respond(request.method(), request.uri().path());
         if request.version() != Version::HTTP_2 {
             // The next request should reach the real listener.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -342,7 +345,7 @@ impl Serve for HookHolder {
             let started = holder.handler.borrow().clone();
             match started {
                 Some(handler) => handler.serve_spelled(request, origin, names).await,
-                None => holder.responder.serve(request, origin).await,
+                None => BootService(holder.responder).serve(request, origin).await,
             }
         }
     }

@@ -37,12 +37,13 @@ use crate::front::gauges::{Gauges, GaugesArgs};
 use crate::front::http::body::BodyMemory;
 use crate::front::http::http2::Http2Limits;
 use crate::front::http::listener::{Acceptor, Limits, Terms};
+use crate::front::http::series::ListenerSeries;
 use crate::front::http::tls::Tls;
 use crate::front::ingest::{IngestHandler, IngestListener, IngestListenerArgs};
 use crate::front::pull::{PullActors, PullServer};
 use crate::front::starting::{self, BootPhase, EarlyListener, HealthDetail};
 use crate::sources::SourceRules;
-use crate::telemetry::metrics::{ListenerSeries, Metrics};
+use crate::telemetry::metrics::Metrics;
 
 /// Time that the admin port and the control socket wait for requests in progress at a stop.
 const DRAIN_ADMIN: Duration = Duration::from_secs(1);

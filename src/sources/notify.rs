@@ -31,7 +31,7 @@ impl SourceRules {
                     fingerprint: target.fingerprint(),
                     min_severity: target.min_severity,
                     merges_by_id: target.has_dedup_key(),
-                    endpoint: Arc::new(endpoint),
+                    endpoint: Arc::new(ForNotifier(endpoint)),
                 }),
                 Err(error) => {
                     let key = format!("{}.{}", element(NOTIFY, index), error.key);
@@ -42,7 +42,7 @@ impl SourceRules {
 
         if let Some(url) = &config.health.heartbeat_url {
             match HeartbeatEndpoint::new(url.reveal(), &routes.outbound) {
-                Ok(endpoint) => setup.heartbeat = Some(Arc::new(endpoint)),
+                Ok(endpoint) => setup.heartbeat = Some(Arc::new(ForNotifier(endpoint))),
                 Err(error) => errors.push(ConfigError::at(HEARTBEAT_URL, error.problem)),
             }
         }
@@ -51,7 +51,7 @@ impl SourceRules {
             let prefix = config.http.ingest().prefix;
             let has_tenant = config.http.routing == Routing::TenantPath;
             match PublicUrlClient::new(address, prefix, has_tenant, &routes.outbound) {
-                Ok(client) => setup.public_url = Some(Arc::new(client)),
+                Ok(client) => setup.public_url = Some(Arc::new(ForNotifier(client))),
                 Err(error) => errors.push(ConfigError::at(PUBLIC_URL, error.problem)),
             }
         }
@@ -59,11 +59,14 @@ impl SourceRules {
     }
 }
 
+/// Gives the client of one URL the interface that the Notifier calls.
+struct ForNotifier<T>(T);
+
 #[async_trait]
-impl NotifyEndpoint for MessageEndpoint {
+impl NotifyEndpoint for ForNotifier<MessageEndpoint> {
     async fn request(&self, message: Bytes) -> Result<(), NotifyFailure> {
         // No failure is permanent: the operator can repair the URL's other end, and the message is still wanted then.
-        let attempted = self.post(message).await;
+        let attempted = self.0.post(message).await;
         let (reason, retry_after) = match attempted.outcome {
             Outcome::Ok => return Ok(()),
             Outcome::Retry(reason) | Outcome::Permanent(reason) => (reason, Duration::ZERO),
@@ -76,20 +79,20 @@ impl NotifyEndpoint for MessageEndpoint {
 }
 
 #[async_trait]
-impl NotifyEndpoint for HeartbeatEndpoint {
+impl NotifyEndpoint for ForNotifier<HeartbeatEndpoint> {
     async fn request(&self, _message: Bytes) -> Result<(), NotifyFailure> {
-        self.get().await.map_err(NotifyFailure::new)
+        self.0.get().await.map_err(NotifyFailure::new)
     }
 }
 
 #[async_trait]
-impl PublicUrl for PublicUrlClient {
+impl PublicUrl for ForNotifier<PublicUrlClient> {
     fn address(&self) -> &str {
-        &self.address
+        &self.0.address
     }
 
     async fn check(&self, tenant: &str, source_id: &str) -> Result<(), String> {
-        self.request_source(tenant, source_id).await
+        self.0.request_source(tenant, source_id).await
     }
 }
 

@@ -42,7 +42,7 @@ const ROUTINE_TARGETS: [&str; 6] = [
     "ankusa_node::node::boot::keys",
     "ankusa_node::node::limits",
     "ankusa_node::node::sockets",
-    "ankusa_node::rocks::guard",
+    "ankusa_io::rocks::guard",
 ];
 
 type FilterHandle = reload::Handle<Targets, Registry>;

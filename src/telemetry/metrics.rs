@@ -52,6 +52,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use ankusa_actors::secret_ids;
+use ankusa_io::front::http::series::ListenerSeries;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -88,8 +89,6 @@ use intake::IntakeSeries;
 pub use lifecycle::LifecycleSeries;
 use limits::LimitSeries;
 use listeners::ListenerFamilies;
-pub use listeners::ListenerSeries;
-pub(crate) use listeners::{Cut, HandshakeFailure, ParseFailure};
 use pull_port::PullPortSeries;
 use recovery::RecoverySeries;
 use reload::ReloadSeries;

@@ -19,7 +19,10 @@ fn outside(
 ) -> Vec<Failure> {
     let mut failures = Vec::new();
     for source in sources.iter().filter(|it| it.is_rust() && !it.is_test() && it.path != home) {
-        if ["core/", "actors/", "blob/", "src/"].iter().any(|root| source.path.starts_with(root)) {
+        if ["core/", "actors/", "blob/", "io/", "src/"]
+            .iter()
+            .any(|root| source.path.starts_with(root))
+        {
             let tokens = &source.shipped().tokens;
             let found = (0..tokens.len()).filter(|at| is_found(tokens, *at));
             failures.extend(found.map(|at| source.failure(tokens[at].line, "home", advice)));

@@ -31,7 +31,8 @@ const ADAPTERS: [&str; 8] =
 /// The modules that several adapters use.
 const SHARED: [&str; 3] = ["kafka", "credentials", "priority"];
 /// The node's libraries.
-const PACKAGES: [&str; 4] = ["ankusa_actors", "ankusa_blob", "ankusa_core", "ankusa_node"];
+const PACKAGES: [&str; 5] =
+    ["ankusa_actors", "ankusa_blob", "ankusa_core", "ankusa_io", "ankusa_node"];
 /// The parts of the drills that judge the node.
 const INDEPENDENT: [&str; 6] = [
     "drills/check",
@@ -179,8 +180,8 @@ pub(crate) fn supervision_uses_ractor_and_tokio_alone(sources: &[Source]) -> Vec
 /// An adapter implements a port: it knows `ankusa_actors::{model, ports}` and itself.
 pub(crate) fn adapters_know_no_other_adapter_and_no_actor(sources: &[Source]) -> Vec<Failure> {
     let mut failures = Vec::new();
-    for source in shipped_below(sources, "src") {
-        let module = top_module(source, "src/");
+    for (source, root) in shipped_with_io(sources) {
+        let module = top_module(source, root);
         if !ADAPTERS.contains(&module.as_str()) {
             if !module.is_empty() && !LAYERS.contains(&module.as_str()) {
                 let what = format!(
@@ -190,7 +191,7 @@ pub(crate) fn adapters_know_no_other_adapter_and_no_actor(sources: &[Source]) ->
             }
             continue;
         }
-        for path in paths(source, "src/") {
+        for path in paths(source, root) {
             let other = path.segment(1);
             match path.segment(0) {
                 "crate" | "ankusa_node" if other != module && !SHARED.contains(&other) => {
@@ -217,11 +218,11 @@ pub(crate) fn adapters_know_no_other_adapter_and_no_actor(sources: &[Source]) ->
 /// Everything in `src` talks to processes through handles; `front` knows neither the assembly nor the command line.
 pub(crate) fn front_and_node_use_processes_through_handles(sources: &[Source]) -> Vec<Failure> {
     let mut failures = Vec::new();
-    for source in shipped_below(sources, "src") {
-        let module = top_module(source, "src/");
+    for (source, root) in shipped_with_io(sources) {
+        let module = top_module(source, root);
         let layer = |module: &str| LAYERS.iter().position(|layer| *layer == module);
         let strangers = layer(&module).map_or(&[][..], |own| &LAYERS[own + 1..]);
-        for path in paths(source, "src/") {
+        for path in paths(source, root) {
             let other = path.segment(1);
             if path.segment(0) == "crate" && strangers.contains(&other) {
                 failures.push(not_allowed(
@@ -307,6 +308,13 @@ fn shipped_below<'a>(sources: &'a [Source], folder: &'a str) -> impl Iterator<It
             .strip_prefix(folder)
             .is_some_and(|rest| rest.starts_with('/') || rest == ".rs");
         inside && source.is_rust() && !source.is_test()
+    })
+}
+
+/// The shipped files of `io/src` and `src`, each with that root. Together they have the adapters and the layers.
+fn shipped_with_io(sources: &[Source]) -> impl Iterator<Item = (&Source, &'static str)> {
+    ["io/src/", "src/"].into_iter().flat_map(|root| {
+        shipped_below(sources, root.trim_end_matches('/')).map(move |source| (source, root))
     })
 }
 
@@ -446,7 +454,7 @@ mod tests {
         let text = "use ankusa_actors::ports::Kv;\nuse super::options;\nuse rocksdb::DB;\n\
                     use crate::host::HostClock;\nuse ankusa_actors::store::StoreHandle;\nuse crate::config::Config;\n";
         assert_eq!(
-            told(&adapters_know_no_other_adapter_and_no_actor(&[file("src/rocks/kv.rs", text)])),
+            told(&adapters_know_no_other_adapter_and_no_actor(&[file("io/src/rocks/kv.rs", text)])),
             [
                 (4, "`crate::host::HostClock`: an adapter knows nothing of src but itself"),
                 (
@@ -458,7 +466,7 @@ mod tests {
         );
         let host = "use ankusa_actors::node::Node;\n";
         assert_eq!(
-            told(&adapters_know_no_other_adapter_and_no_actor(&[file("src/host.rs", host)])),
+            told(&adapters_know_no_other_adapter_and_no_actor(&[file("io/src/host.rs", host)])),
             [(
                 1,
                 "`ankusa_actors::node::Node`: an adapter uses only ankusa_actors::{model, ports}"

@@ -17,16 +17,16 @@ const STARTS: &[&[&str]] = &[
 const LISTED: &[&str] = &[
     // Linked to an actor.
     "actors/src/supervision/tasks.rs",
-    "src/front/http/listener.rs",
+    "io/src/front/http/listener.rs",
     // Loops that continue after a panic.
     "blob/src/bucket_log.rs",
-    "src/host/jumps.rs",
-    "src/redis_sources/mod.rs",
-    "src/sinks/broker/publisher.rs",
+    "io/src/host/jumps.rs",
+    "io/src/redis_sources/mod.rs",
+    "io/src/sinks/broker/publisher.rs",
     "src/telemetry/logs.rs",
     "src/telemetry/trace/export.rs",
     // Maintenance continues. The end of another thread fails a write, which reopens the store.
-    "src/rocks/threads.rs",
+    "io/src/rocks/threads.rs",
     // The simulation's counterpart of those threads.
     "core/src/ports/sim/lanes.rs",
     // The owner waits for the result, and a panic is an error there.
@@ -44,15 +44,15 @@ const LISTED: &[&str] = &[
     "core/src/ports/contract/blob/creates.rs",
     "src/front/api/jobs.rs",
     "src/front/api/payloads.rs",
-    "src/rocks/open.rs",
+    "io/src/rocks/open.rs",
     // Only reads and parses lines, and then ends its process.
     "src/offline/rescue/child.rs",
     // A panic fails one connection or request.
-    "src/front/http/connections.rs",
-    "src/front/http/http2.rs",
-    "src/front/http/http2/abandoned.rs",
-    "src/redis_sources/peers.rs",
-    "src/sinks/redis/servers.rs",
+    "io/src/front/http/connections.rs",
+    "io/src/front/http/http2.rs",
+    "io/src/front/http/http2/abandoned.rs",
+    "io/src/redis_sources/peers.rs",
+    "io/src/sinks/redis/servers.rs",
     // The listeners of the boot. After a panic, clients wait in the accept queue until the tree starts. The check
     // for a second node continues.
     "src/node/boot/mod.rs",
@@ -60,15 +60,15 @@ const LISTED: &[&str] = &[
     // No hook depends on these: an early refresh, advice, and the removal of unused clients and uploads.
     "blob/src/refreshing.rs",
     "blob/src/upload_guard.rs",
-    "src/kafka/closing.rs",
-    "src/sinks/kafka/topic.rs",
-    "src/sinks/nats/stream.rs",
-    "src/sinks/pool.rs",
+    "io/src/kafka/closing.rs",
+    "io/src/sinks/kafka/topic.rs",
+    "io/src/sinks/nats/stream.rs",
+    "io/src/sinks/pool.rs",
 ];
 
 pub(crate) fn tasks_are_supervised(sources: &[Source]) -> Vec<Failure> {
     let is_in_the_node = |path: &str| {
-        ["core/", "actors/", "blob/", "src/"].iter().any(|root| path.starts_with(root))
+        ["core/", "actors/", "blob/", "io/", "src/"].iter().any(|root| path.starts_with(root))
             && !path.starts_with("src/cli/")
             && !path.ends_with("_interleavings.rs")
     };

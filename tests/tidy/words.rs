@@ -31,7 +31,8 @@ pub(crate) fn forbidden_words_and_options_are_absent(sources: &[Source]) -> Vec<
         if !source.path.ends_with("Cargo.lock") {
             failures.extend(words(source));
         }
-        if source.is_rust() && source.path.starts_with("src/") {
+        if source.is_rust() && ["io/src/", "src/"].iter().any(|root| source.path.starts_with(root))
+        {
             failures.extend(options(source));
         }
     }

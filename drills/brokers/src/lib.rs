@@ -32,6 +32,9 @@ pub use rabbitmq::RabbitMq;
 pub use redis_server::{Redis, RedisOptions, RedisTls};
 pub use relay::Relay;
 pub use sqs::Sqs;
+// For the tests of NATS logins.
+#[cfg(feature = "clients")]
+pub use {async_nats, nkeys};
 
 /// A failure to start or query a broker.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;

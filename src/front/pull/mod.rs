@@ -51,7 +51,10 @@ struct PullPort {
     queues: Queues,
 }
 
-impl Serve for Arc<PullPort> {
+#[derive(Clone)]
+struct PullService(Arc<PullPort>);
+
+impl Serve for PullService {
     type Body = Full<Bytes>;
     type Error = !;
 
@@ -63,7 +66,7 @@ impl Serve for Arc<PullPort> {
         request: Request<Incoming>,
         _origin: Origin,
     ) -> impl Future<Output = Result<Response<Full<Bytes>>, !>> + Send + 'static {
-        let port = Self::clone(self);
+        let port = Arc::clone(&self.0);
         async move { Ok(port.respond(request).await) }
     }
 }

@@ -14,8 +14,8 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 
 use super::PullActors;
-use super::PullPort;
 use super::queues::Queues;
+use super::{PullPort, PullService};
 use crate::config::Config;
 use crate::front::http::listener::{Acceptor, Server, Terms};
 use crate::telemetry::metrics::Metrics;
@@ -87,8 +87,11 @@ impl Actor for PullServer {
             },
         };
 
-        let server =
-            Server::start(Acceptor::tcp(&self.socket)?, self.terms.clone(), Arc::new(port));
+        let server = Server::start(
+            Acceptor::tcp(&self.socket)?,
+            self.terms.clone(),
+            PullService(Arc::new(port)),
+        );
         Ok(PullServerState { server: Some(server.linked_to(&myself)), closing })
     }
 

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use ankusa_io::front::http::series::ListenerSeries;
 use prometheus_client::metrics::counter::Counter;
 
 use super::Registrar;
-use super::listeners::{ListenerFamilies, ListenerSeries};
+use super::listeners::ListenerFamilies;
 use super::series::Family;
 use crate::config::Config;
 

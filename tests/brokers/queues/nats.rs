@@ -1,10 +1,10 @@
+use ankusa_drills_brokers::async_nats::jetstream::{self, stream};
+use ankusa_drills_brokers::async_nats::{self, AuthError, ConnectOptions};
+use ankusa_drills_brokers::nkeys::KeyPair;
 use ankusa_drills_brokers::{Broker, Certificates, Nats, Relay};
-use async_nats::jetstream::{self, stream};
-use async_nats::{AuthError, ConnectOptions};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::StreamExt;
-use nkeys::KeyPair;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
