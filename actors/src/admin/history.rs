@@ -139,8 +139,7 @@ impl Admin {
         if !self.keeps_history() {
             return Ok(ids.iter().map(|_| None).collect());
         }
-        self.read_history(move |view, store| ids.iter().map(|id| view.hook(store, *id)).collect())
-            .await
+        self.read_history(move |view, store| view.hooks(store, &ids)).await
     }
 
     /// Lists the sources, tenants and event types of the newest hooks.

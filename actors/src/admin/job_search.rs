@@ -63,8 +63,11 @@ impl HookSearch for Admin {
         Ok(self.has_more_deliveries(hook, known).await?)
     }
 
-    async fn current_entry(&self, id: HookId) -> Result<Option<HistoryEntry>, SearchFailed> {
-        Ok(self.history_of(id).await?)
+    async fn current_entries(
+        &self,
+        ids: Vec<HookId>,
+    ) -> Result<Vec<Option<HistoryEntry>>, SearchFailed> {
+        Ok(self.history_of_all(ids).await?)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::ErrorCode::{
@@ -198,7 +199,8 @@ pub enum HookStorage {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AsProvider {
     /// The way to sign the hook, without any secret. Null if the hook must not be signed.
-    pub scheme: Option<Map<String, Value>>,
+    #[schemars(with = "Option<Map<String, Value>>")]
+    pub scheme: Option<Box<RawValue>>,
     /// The header names that the provider spelled with capitals, separated by commas.
     pub header_names: Option<String>,
     pub forward_headers: Option<Vec<String>>,

@@ -443,6 +443,30 @@ impl Bucket {
         hook.map_err(|reason| ArchiveError::corrupt(key, reason))
     }
 
+    /// Reads several hooks with one range read, and verifies them like [`Self::hook`]. Leaves out those that fail.
+    pub(super) async fn intact_hooks(
+        &self,
+        key: &str,
+        codec_name: Option<&str>,
+        hooks: Vec<(HookId, Location)>,
+    ) -> Result<Vec<(Seq, Envelope)>, ArchiveError> {
+        let start = hooks.iter().map(|(_, at)| at.offset).min().unwrap_or(0);
+        let end =
+            hooks.iter().map(|(_, at)| at.offset.saturating_add(at.length)).max().unwrap_or(0);
+        let frames = self.range(key, start, end - start).await?;
+
+        let codecs = self.codecs.clone();
+        let codec_name = codec_name.unwrap_or(Raw.name()).to_owned();
+        let decode = move |(id, at): (HookId, Location)| {
+            let from = frames.get(usize::try_from(at.offset - start).ok()?..)?;
+            // A copy, so that one hook does not keep the entire range in memory.
+            let frame = Bytes::copy_from_slice(from.get(..usize::try_from(at.length).ok()?)?);
+            let (hook, _) = hook_in_frame(codecs.by_name(&codec_name).ok()?, &frame, id).ok()?;
+            Some((at.seq, hook))
+        };
+        blocking(&*self.cpu, move || hooks.into_iter().filter_map(decode).collect()).await
+    }
+
     /// Decodes the frame of the hook `id` off the runtime, with a codec that the node has.
     async fn decode_one(
         &self,

@@ -14,7 +14,7 @@ use super::error::DeferredError;
 use super::nearby::{NearbyScan, SeqTable};
 use super::peers::is_among;
 use super::{Archive, ArchiveError, ArchiveHandle, ReadAhead, blocking};
-use crate::model::archive::{FORMAT, FormatError, SegmentRow};
+use crate::model::archive::{FORMAT, FormatError, Index, SegmentRow};
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
@@ -100,20 +100,26 @@ impl ArchiveHandle {
             return Ok(Fetched::Gone);
         }
         match self.search(id, search).await? {
-            Fetched::Found(hook) if self.is_erased(&hook).await? => Ok(Fetched::Gone),
+            Fetched::Found(hook) if self.is_erased(&hook, &mut None).await? => Ok(Fetched::Gone),
             fetched @ (Fetched::Found(_) | Fetched::Gone | Fetched::NotFound { .. }) => Ok(fetched),
         }
     }
 
-    /// Whether this node has erased the hook or, for one of another node, any peer has.
-    async fn is_erased(&self, hook: &FoundHook) -> Result<bool, ArchiveError> {
+    /// Whether this node has erased the hook or, for one of another node, any peer has. `reader` keeps the peers' erases for
+    /// the next call.
+    pub(super) async fn is_erased(
+        &self,
+        hook: &FoundHook,
+        reader: &mut Option<ReadAhead>,
+    ) -> Result<bool, ArchiveError> {
         if is_erased(&self.store, &hook.envelope)? {
             return Ok(true);
         }
         let (Some(archive), HookLocation::Archive(key)) = (&self.archive, &hook.location) else {
             return Ok(false);
         };
-        let peer_erases = archive.peer_erases_for(key, &mut ReadAhead::new(archive)).await?;
+        let reader = reader.get_or_insert_with(|| ReadAhead::new(archive));
+        let peer_erases = archive.peer_erases_for(key, reader).await?;
         Ok(is_among(peer_erases.as_ref(), &hook.envelope))
     }
 
@@ -134,7 +140,7 @@ impl ArchiveHandle {
             return found(hook);
         }
         if let Some(archive) = &self.archive {
-            if let Some(hook) =
+            if let Some((hook, _)) =
                 errors.found(with_deadline(archive.catalogued(id, usize::MAX)).await)
             {
                 return found(hook);
@@ -180,12 +186,9 @@ impl ArchiveHandle {
         Ok(Fetched::NotFound { exhaustive })
     }
 
-    /// Tries the likeliest catalogue rows. Errors are left to the complete search.
+    /// Looks in the likeliest segments first, and reports whether the hook is also local.
     async fn shortcut(&self, id: HookId) -> Option<FoundHook> {
-        let search = self.archive.as_ref()?.catalogued(id, SHORTCUT_PAGES);
-        let Ok(Ok(Some(hook))) = tokio::time::timeout(SHORTCUT_DEADLINE, search).await else {
-            return None;
-        };
+        let (hook, _) = self.archive.as_ref()?.in_likeliest_segments(id).await?;
 
         // An archived hook is still local while it has a delivery.
         let key = HookKey(hook.seq?).encode().to_vec();
@@ -283,13 +286,28 @@ async fn with_deadline<T>(
     tokio::time::timeout(ARCHIVE_DEADLINE, search).await.unwrap_or(Err(timed_out))
 }
 
+/// A catalogued segment, with its verified index.
+pub(super) struct IndexedSegment {
+    pub(super) row: SegmentRow,
+    pub(super) index: Index,
+}
+
 impl Archive {
+    /// Tries only the likeliest catalogue rows. Errors are left to the complete search.
+    pub(super) async fn in_likeliest_segments(
+        &self,
+        id: HookId,
+    ) -> Option<(FoundHook, IndexedSegment)> {
+        let search = self.catalogued(id, SHORTCUT_PAGES);
+        tokio::time::timeout(SHORTCUT_DEADLINE, search).await.ok()?.ok()?
+    }
+
     /// Tries the catalogue rows whose id range includes `id`, the likeliest first.
     async fn catalogued(
         &self,
         id: HookId,
         max_pages: usize,
-    ) -> Result<Option<FoundHook>, ArchiveError> {
+    ) -> Result<Option<(FoundHook, IndexedSegment)>, ArchiveError> {
         let is_older = |value: &Bytes| {
             SegmentRow::decode(value).is_ok_and(|row| row.max_id.as_str() < id.as_str())
         };
@@ -318,7 +336,7 @@ impl Archive {
         &self,
         row: SegmentRow,
         id: HookId,
-    ) -> Result<Option<FoundHook>, ArchiveError> {
+    ) -> Result<Option<(FoundHook, IndexedSegment)>, ArchiveError> {
         if row.format > FORMAT.into() {
             return Err(ArchiveError::corrupt(&row.key, FormatError::UnsupportedFormat));
         }
@@ -330,10 +348,10 @@ impl Archive {
 
         let Some(at) = index.entries.get(id.as_str()) else { return Ok(None) };
         let envelope = self.bucket.hook(&row.key, row.codec_name(), *at, id).await?;
-        Ok(Some(FoundHook {
-            envelope,
-            seq: Some(at.seq),
-            location: HookLocation::Archive(row.key),
-        }))
+        let location = HookLocation::Archive(row.key.clone());
+        Ok(Some((
+            FoundHook { envelope, seq: Some(at.seq), location },
+            IndexedSegment { row, index },
+        )))
     }
 }

@@ -14,7 +14,7 @@ use super::{
     DispatchMsg, DlqSize, EvictStep, Linger, PullStep, PurgeChunk, PurgeStep, ReplayChunk,
     ReplayStep, RetryChunk, RetryStep, SinkHealth, SinkSelection,
 };
-use super::{ReplayReport, ReplayRequest};
+use super::{ReplayReport, ReplayRequest, RowDecisions, RowReplay};
 use crate::audit::AuditHandle;
 use crate::model::ids::{HookId, TenantOrd};
 use crate::model::replay::ReplayJob;
@@ -189,6 +189,15 @@ impl DispatchHandle {
     ) -> Result<ReplayJob, DispatchError> {
         let job = Box::new(job);
         self.call(|reply| DispatchMsg::ForReplay(ReplayRequest::Job(job, limit, reply))).await
+    }
+
+    /// Makes these dead letters pending again. After an error they may be.
+    pub(crate) async fn replay_rows(
+        &self,
+        request: RowReplay,
+    ) -> Result<RowDecisions, DispatchError> {
+        self.call(|reply| DispatchMsg::ForReplay(ReplayRequest::Rows(Box::new(request), reply)))
+            .await
     }
 
     /// Returns the current load, and the outcomes of replayed deliveries since the last call.

@@ -80,7 +80,9 @@ pub(crate) use operator::expedite::rows_by_sink;
 pub(crate) use operator::purge::purge_without_dispatch;
 pub use operator::purge::{PurgeChunk, PurgeOptions, PurgeStep};
 pub use operator::purge_cursor::{NoCursor, PurgeCursor};
-pub use operator::replay::{ReplayChunk, ReplayCursor, ReplayOptions, ReplayRequest, ReplayStep};
+pub use operator::replay::{
+    ReplayChunk, ReplayCursor, ReplayOptions, ReplayRequest, ReplayStep, RowDecisions, RowReplay,
+};
 pub use operator::retry::{RetryChunk, RetryOptions, RetryStep};
 pub use operator::tally::{ReplayOutcomes, ReplayReport};
 pub use pull::requests::{

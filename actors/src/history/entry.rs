@@ -65,6 +65,9 @@ pub struct DeliveryEntry {
     #[serde(skip)]
     pub(crate) among: String,
     pub seq: u64,
+    /// The sink's index in the key of the delivery row.
+    #[serde(skip)]
+    pub(crate) index: u16,
     /// The replay job or redelivery, if it is not the original.
     pub replay_id: Option<String>,
     pub outcome: Outcome,
@@ -89,6 +92,10 @@ impl DeliveryEntry {
     pub(crate) fn is_unreadable(&self) -> bool {
         let class = self.last_error.as_deref().map(ReasonClass::of);
         self.outcome == Outcome::Dead && class == Some(ReasonClass::Unreadable)
+    }
+
+    pub(crate) const fn key(&self) -> DeliveryKey {
+        DeliveryKey { seq: Seq(self.seq), sink: self.index }
     }
 
     pub(crate) fn current_sink(&self) -> &str {
@@ -413,6 +420,7 @@ fn get_or_insert<'a>(
         replayed_to: None,
         among: String::new(),
         seq: key.seq.0,
+        index: key.sink,
         replay_id: None,
         outcome: Outcome::Unknown,
         superseded_by: None,

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 pub(crate) use self::criteria::PayloadHit;
@@ -61,6 +62,10 @@ const MAX_TIME: Duration = Duration::from_secs(5);
 /// Bytes of local hooks read at a time. The last hook of a page can exceed them, so the budget must have room for more.
 const LOCAL_PAGE_BYTES: usize = 2 << 20;
 const LOCAL_PAGE_RESERVE: u64 = 16 << 20;
+
+/// The most threads that examine the hooks of one read, and the fewest hooks for which another one starts.
+const THREADS: usize = 4;
+const MIN_HOOKS_PER_THREAD: usize = 512;
 
 /// One page of a search in payloads. It can be short or empty and still have a next cursor.
 #[derive(Debug, Default)]
@@ -297,12 +302,24 @@ impl PayloadScan {
         &self,
         values: Vec<(T, Bytes)>,
     ) -> Result<ExaminedHooks<T>, ScanHalt> {
-        let criteria = Arc::clone(&self.criteria);
-        let examined = self.handle.cpu().run_bulk(move || criteria.examine(values)).await;
-        match examined {
-            Some(examined) => Ok(examined?),
-            None => Err(ScanHalt::Failed(ArchiveError::Interrupted("a background task failed"))),
+        // Several threads share the work.
+        let mut parts = Vec::new();
+        let part_length = values.len().div_ceil(THREADS).max(MIN_HOOKS_PER_THREAD);
+        let mut values = values.into_iter().peekable();
+        while values.peek().is_some() {
+            let part = values.by_ref().take(part_length).collect();
+            let criteria = Arc::clone(&self.criteria);
+            parts.push(self.handle.cpu().run_bulk(move || criteria.examine(part)));
         }
+
+        let mut examined = ExaminedHooks { hits: Vec::new(), undecodable: 0 };
+        for part in join_all(parts).await {
+            let part = part
+                .ok_or(ScanHalt::Failed(ArchiveError::Interrupted("a background task failed")))??;
+            examined.hits.extend(part.hits);
+            examined.undecodable += part.undecodable;
+        }
+        Ok(examined)
     }
 
     /// Queues one page of the local hooks below `below`.

@@ -49,12 +49,14 @@ impl HistoryView {
         let next = rest.map(|rest| rest.seq().max(start.plus(1)));
         let mut page = QueuedPage { next, ..QueuedPage::default() };
 
+        let mut selected = Vec::new();
         let mut bytes = 0;
         for rows in rows.chunk_by(|(a, _), (b, _)| a.seq == b.seq) {
             // The chunk can end within the rows of its last hook, which the next page then reads again.
             let seq = rows[0].0.seq;
-            if page.matches.len() >= limit || bytes >= PAGE_BYTES || next == Some(seq) {
-                return Ok(QueuedPage { next: Some(seq), ..page });
+            if selected.len() >= limit || bytes >= PAGE_BYTES || next == Some(seq) {
+                page.next = Some(seq);
+                break;
             }
             if !self.selects_a_row(store, query, rows)? {
                 continue;
@@ -65,7 +67,18 @@ impl HistoryView {
                 continue;
             };
             bytes += hook.body.len();
-            self.add_if_matching(store, query, hook, rows, &mut page)?;
+            selected.push((hook, rows));
+        }
+
+        let ids: Vec<_> = selected.iter().map(|(hook, _)| hook.id).collect();
+        for ((hook, rows), entry) in selected.into_iter().zip(self.hooks(store, &ids)?) {
+            let entry = entry.unwrap_or_else(|| self.unrecorded(&hook, rows));
+            self.add_if_matching(
+                store,
+                query,
+                QueuedMatch { seq: rows[0].0.seq, entry, hook },
+                &mut page,
+            )?;
         }
         Ok(page)
     }
@@ -92,22 +105,18 @@ impl HistoryView {
         &self,
         store: &dyn Moment,
         query: &HistoryQuery,
-        hook: Envelope,
-        rows: &[(DeliveryKey, DeliveryRow)],
+        candidate: QueuedMatch,
         page: &mut QueuedPage,
     ) -> Result<(), KvError> {
-        let entry = match self.hook(store, hook.id)? {
-            Some(entry) => entry,
-            None => self.unrecorded(&hook, rows),
-        };
+        let QueuedMatch { entry, hook, .. } = &candidate;
         let is_erased = self.erased.covers(hook.tenant(), hook.received_at_ms)
             || is_id_erased_at(store, self.last_erased, hook.id)?;
-        if is_erased || !query.admits(hook.id, &Summary::of(&hook, entry.event_type.as_deref())) {
+        if is_erased || !query.admits(hook.id, &Summary::of(hook, entry.event_type.as_deref())) {
             return Ok(());
         }
 
         if entry.has_deliveries(query, &self.sources) {
-            page.matches.push(QueuedMatch { seq: rows[0].0.seq, entry, hook });
+            page.matches.push(candidate);
         } else if query.statuses.is_some() && !entry.is_recorded() {
             // Only history has the statuses of the attempts.
             page.is_incomplete = true;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-use super::chunk::HookChunk;
+use super::Outcome;
+use super::chunk::{HookChunk, seqs_of};
 use super::entry::{HistoryEntry, HookRows};
 use super::query::{EntryPage, HistoryCursor, HistoryQuery, HistoryValues, Unreadable};
 use crate::dispatch::rows::stored::decode_row;
@@ -96,6 +97,36 @@ impl HistoryView {
         self.entry(store, id, self.decode(id, &rows))
     }
 
+    /// Like [`Self::hook`] for each id, with one read for hooks that arrived close together.
+    pub(crate) fn hooks(
+        &self,
+        store: &dyn Moment,
+        ids: &[HookId],
+    ) -> Result<Vec<Option<HistoryEntry>>, KvError> {
+        let mut unread: BTreeSet<_> = ids.iter().copied().collect();
+        let mut entries = BTreeMap::new();
+        while let (Some(first), Some(last)) = (unread.first(), unread.last()) {
+            let mut range = HistoryKey::of_hook(*first).start..HistoryKey::of_hook(*last).end;
+            let chunk = HookChunk::take(store, &mut range, Direction::Forward, CHUNK_ROWS)?;
+
+            let ahead = chunk.read_ahead(store);
+            for (id, rows) in chunk.hooks().filter(|(id, _)| unread.contains(id)) {
+                entries.insert(id, self.entry(&ahead, id, self.decode(id, rows))?);
+            }
+
+            // History lacks the other ids that the chunk has passed.
+            while let Some(id) = unread.first().copied()
+                && HistoryKey::of_hook(id).start < range.start
+            {
+                unread.remove(&id);
+                entries.entry(id).or_insert(None);
+            }
+        }
+
+        // An id that occurs twice is read again.
+        ids.iter().map(|id| entries.remove(id).map_or_else(|| self.hook(store, *id), Ok)).collect()
+    }
+
     pub(super) fn entry(
         &self,
         store: &dyn Moment,
@@ -145,7 +176,7 @@ impl HistoryView {
 
         let mut cost = 0;
         let mut reached_ms = None;
-        let scanned = each_hook(store, range, |id, rows| {
+        let scanned = each_hook(store, range, |store, id, rows| {
             reached_ms = Some(id.at_ms());
             if !looked_up.contains(&id) {
                 cost += self.add(store, query, id, rows, &mut page)?;
@@ -170,7 +201,7 @@ impl HistoryView {
     pub(crate) fn values(&self, store: &dyn Moment) -> Result<HistoryValues, KvError> {
         let mut values = HistoryValues::default();
         let mut hooks = 0;
-        each_hook(store, HistoryKey::all(), |id, rows| {
+        each_hook(store, HistoryKey::all(), |_, id, rows| {
             if let Some((_, hook)) = self.decode(id, rows).summaries.first() {
                 values.sources.insert(hook.source_id.to_owned());
                 values.tenants.insert(hook.tenant.to_owned());
@@ -192,6 +223,13 @@ impl HistoryView {
         rows: &[Pair],
         page: &mut EntryPage,
     ) -> Result<usize, KvError> {
+        // Testing the queue costs much less than assembling the hook.
+        if let Some(wanted) = query.outcome.filter(|_| query.wants_unfinished())
+            && !has_queued_row(store, rows, wanted)?
+        {
+            return Ok(1);
+        }
+
         let Some(rows) = self.decode_admitted(query, id, rows, &mut page.unreadable) else {
             return Ok(1);
         };
@@ -296,6 +334,18 @@ impl HistoryView {
     }
 }
 
+/// Whether the hook with these rows of history has a delivery in the queue with this outcome.
+fn has_queued_row(store: &dyn Moment, rows: &[Pair], wanted: Outcome) -> Result<bool, KvError> {
+    let mut previous = None;
+    for seq in seqs_of(rows).filter(|seq| previous.replace(*seq) != Some(*seq)) {
+        let queued = store.scan(scan(Cf::Deliveries, DeliveryKey::of_hook(seq), usize::MAX))?;
+        if queued.pairs.iter().any(|(_, row)| Outcome::of_row(&decode_row(row)) == wanted) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 fn rows_of_hook(store: &dyn Moment, id: HookId) -> Result<Vec<Pair>, KvError> {
     Ok(store.scan(scan(FAMILY, HistoryKey::of_hook(id), usize::MAX))?.pairs)
 }
@@ -350,13 +400,14 @@ const fn stop_if(stops: bool) -> ControlFlow<()> {
 fn each_hook(
     store: &dyn Moment,
     mut range: Range<Vec<u8>>,
-    mut visit: impl FnMut(HookId, &[Pair]) -> Result<ControlFlow<()>, KvError>,
+    mut visit: impl FnMut(&dyn Moment, HookId, &[Pair]) -> Result<ControlFlow<()>, KvError>,
 ) -> Result<Option<HookId>, KvError> {
     while !range.is_empty() {
         let chunk = HookChunk::take(store, &mut range, Direction::Reverse, CHUNK_ROWS)?;
+        let ahead = chunk.read_ahead(store);
         let mut hooks = chunk.hooks().rev();
         while let Some((id, rows)) = hooks.next() {
-            if visit(id, rows)?.is_break() {
+            if visit(&ahead, id, rows)?.is_break() {
                 let is_last = range.is_empty() && hooks.next().is_none();
                 return Ok((!is_last).then_some(id));
             }

@@ -5,7 +5,7 @@
 //! | `decision` | The action for each sink of one hook. No I/O |
 //! | `request` | The parts of that decision that need the hook's request |
 //! | `sender` | Carries out those actions |
-//! | `copy` | Commits a copy with its audit row. `/redeliver` uses it without a decision |
+//! | `copy` | Commits copies with their audit rows. `/redeliver` uses it without a decision |
 //! | `single` | The request for one hook |
 //! | `checked` | A redelivery with `known_deliveries` |
 //! | `matches` | Selects the hooks of a job |
@@ -17,7 +17,8 @@
 //! Invariants:
 //!
 //! 1. A resend sends a sink no copy while that sink has a waiting delivery or a dead letter of the hook.
-//! 2. The Replayer decides and acts for one hook at a time, so each resend sees the deliveries of the one before.
+//! 2. The Replayer runs one step or request at a time, and a step has each hook once. So each resend of a hook sees the
+//!    deliveries of the one before.
 
 mod checked;
 mod copy;

@@ -45,8 +45,11 @@ pub(crate) trait HookSearch: Send + Sync {
         known: usize,
     ) -> Result<bool, SearchFailed>;
 
-    /// Returns `None` if history is off, or does not have the hook.
-    async fn current_entry(&self, id: HookId) -> Result<Option<HistoryEntry>, SearchFailed>;
+    /// Returns the entry of each hook, or `None` if history is off or does not have it.
+    async fn current_entries(
+        &self,
+        ids: Vec<HookId>,
+    ) -> Result<Vec<Option<HistoryEntry>>, SearchFailed>;
 }
 
 /// A search could not read the store or the archive. A job shows the cause, and tries again.

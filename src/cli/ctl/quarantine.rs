@@ -2,10 +2,11 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::api::TimeText;
 use ankusa_actors::api::bulk::{MAX_DELETE_LIMIT, StepQuery};
 use ankusa_actors::api::quarantine::{
-    ListQuarantine, PurgeQuarantine, PurgedQuarantine, QuarantineFilter, QuarantinePurgeQuery,
-    QuarantineQuery,
+    ListQuarantine, PurgeQuarantine, PurgedQuarantine, QuarantineFilter, QuarantineList,
+    QuarantinePurgeQuery, QuarantineQuery,
 };
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -19,6 +20,7 @@ use super::error::CtlError;
 use super::named::SelectedNames;
 use super::render::OutputShape;
 use super::replays::{JobArgs, release};
+use super::reply::Reply;
 use super::time::TimeArg;
 use super::warn_of_no_effect;
 
@@ -104,22 +106,48 @@ fn filter(
     }
 }
 
-/// A search that has stopped early is a failure if it has found nothing.
 async fn list(
     client: &NodeClient,
     args: &QuarantineListArgs,
     json: bool,
 ) -> Result<ExitCode, CtlError> {
     let filter = filter(args.source.as_ref(), args.since, args.until);
-    let query = QuarantineQuery { filter, key: args.key.clone(), limit: Some(args.limit.into()) };
-    let listed = ApiCall::<ListQuarantine>::new().query(&query).fetch(client).await?;
+    let mut query =
+        QuarantineQuery { filter, key: args.key.clone(), limit: Some(args.limit.into()) };
+    let mut listed = ApiCall::<ListQuarantine>::new().query(&query).fetch(client).await?;
+
+    // One request searches only some of the hooks for a key. The next begins with the millisecond in which it has stopped.
+    while let Some(until) = listed.stopped_at.map(TimeText::of_ms)
+        && query.filter.until.as_ref() != Some(&until)
+    {
+        query.filter.until = Some(until);
+        let older = ApiCall::<ListQuarantine>::new().query(&query).fetch(client).await?;
+        listed =
+            Reply::substitute(joined(listed.into_typed(), older.into_typed(), args.limit as usize));
+    }
     let printed = listed.print(OutputShape::Rows("entries"), json);
 
+    // The hooks of one millisecond exceed the limits of a request.
     let Some(at) = listed.stopped_at else { return Ok(printed) };
     print_error(format_args!(
-        "incomplete: older hooks were not searched; continue with --until {at}"
+        "incomplete: older hooks were not searched; continue with --until {}",
+        at.saturating_sub(1)
     ));
     Ok(if listed.entries.is_empty() { ExitCode::FAILURE } else { printed })
+}
+
+/// Appends the next page of a search, which can repeat the last hooks of `newer`.
+fn joined(newer: QuarantineList, older: QuarantineList, limit: usize) -> QuarantineList {
+    let mut entries = newer.entries;
+    for entry in older.entries {
+        if entries.iter().all(|known| known.id != entry.id) {
+            entries.push(entry);
+        }
+    }
+
+    let more = older.more || entries.len() > limit;
+    entries.truncate(limit);
+    QuarantineList { entries, more, stopped_at: older.stopped_at.filter(|_| !more) }
 }
 
 async fn purge(

@@ -20,7 +20,6 @@ use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::sources::SourceSet;
 use axum::http::HeaderMap;
-use serde_json::{Map, Value};
 
 use super::router::Api;
 use super::sources::spec_of;
@@ -62,15 +61,8 @@ impl LineSource {
 
     /// Returns the member `as_provider` of a line with these `headers`. It may have to verify the hook's body.
     pub(super) fn as_provider(&self, hook: &Envelope, headers: &[HookHeader]) -> AsProvider {
-        let mut scheme: Option<Map<String, Value>> =
-            serde_json::from_str(&self.signer.instructions(hook, &[])).unwrap_or_default();
-
         // A second copy of a header would outlive an edit of the line.
-        if let Some(Value::Object(signed)) =
-            scheme.as_mut().and_then(|scheme| scheme.get_mut("headers"))
-        {
-            signed.retain(|name, _| !shows(headers, name));
-        }
+        let scheme = self.signer.instructions_without(hook, |name| shows(headers, name));
 
         let names = spelled_names(hook).filter(|_| self.spec.keep_header_case == Some(true));
         AsProvider {

@@ -59,6 +59,6 @@ texts! {
     HistoryEntry { source_id, tenant_id, event_type, subpath, dedupe_key, idempotency_key, verification, deliveries }
         except { id, seq, received_at, size, outcome }
     DeliveryEntry { sink, replayed_to, last_error, attempts }
-        except { among, seq, replay_id, outcome, superseded_by, skipped, ended_at }
+        except { among, seq, index, replay_id, outcome, superseded_by, skipped, ended_at }
     AttemptEntry { error, response } except { number, at, took_ms, is_delivered, status, replay_id, reply, replayed_to }
 }

@@ -590,8 +590,11 @@ impl SharedRunner {
         let is_repeat = signal == SinkSignal::Failed(FailureKind::Gateway) && job.row.runs() > 0;
         let plan = if is_repeat { RetryPlan::Repeat } else { changes.breaker.plan };
 
+        // The write promotes the lane's next row, which gains nothing from that while other rows still wait for its sink.
+        let is_lane_waiting =
+            job.lane.is_some() && !inner.scheduler.is_queued(&target.limits_key, |_| true);
         // A row that returns to its sink's queue has to be there for the next probe.
-        let is_urgent = job.lane.is_some() || plan.is_queued() || changes.breaker.has_ended_outage;
+        let is_urgent = is_lane_waiting || plan.is_queued() || changes.breaker.has_ended_outage;
         let is_first_urgent = is_urgent && !inner.urgent;
         inner.urgent |= is_urgent;
         inner.done.push(FinishedAttempt { job, result, response, plan, at_ms, shown_ms, took_ms });

@@ -21,11 +21,12 @@ use crate::model::bulk::Selection;
 use crate::model::cf::Cf;
 use crate::model::counters;
 use crate::model::counters::Field;
-use crate::model::delivery::DeliveryRow;
+use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::envelope::Envelope;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{
-    CounterKey, DeadByTenantKey, DeadKey, DeadValue, HookKey, TenantKey, TenantNameKey, is_sentinel,
+    CounterKey, DeadByTenantKey, DeadKey, DeadValue, DeliveryKey, HookKey, TenantKey,
+    TenantNameKey, is_sentinel,
 };
 use crate::model::reason::class_name;
 use crate::model::sink_binding::RowSink;
@@ -198,6 +199,26 @@ pub(crate) async fn find(
         search.map_or_else(|| Ok(DeadPage::default()), |search| search.page(after, limit))
     };
     store.read_live(page).await
+}
+
+/// Returns the index entries of those of these rows that are dead letters.
+pub(crate) async fn find_rows(
+    store: &StoreHandle,
+    rows: &[DeliveryKey],
+) -> Result<Vec<DeadIndexEntry>, KvError> {
+    let keys = || rows.iter().map(|key| key.encode().to_vec()).collect();
+    let values = store.read_each(Cf::Deliveries, keys).await?;
+    let dead_key = |(&DeliveryKey { seq, sink }, value): (_, Option<Vec<u8>>)| {
+        let row = DeliveryRow::decode(&value?).ok()?;
+        (row.state == RowState::Dead).then_some(DeadKey { at_ms: row.at_ms, seq, sink })
+    };
+    let dead: Vec<_> = rows.iter().zip(values).filter_map(dead_key).collect();
+
+    let keys = || dead.iter().map(|key| key.encode().to_vec()).collect();
+    let values = store.read_each(Cf::Index, keys).await?;
+    let entry =
+        |(key, value): (_, Option<Vec<u8>>)| Some(DeadIndexEntry::new(key, Some(&value?), None));
+    Ok(dead.into_iter().zip(values).filter_map(entry).collect())
 }
 
 /// The time of the newest dead letter, which bounds a replay. The current time would be wrong if the clock has been set back since.

@@ -7,7 +7,7 @@
 //! it. A replay covers only the rows that were dead when it began, each once, so it terminates even if they are
 //! dead-lettered again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -22,8 +22,8 @@ use crate::model::bulk::{Action, Place, Selection};
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::envelope::Envelope;
-use crate::model::ids::{HookId, Seq, TenantOrd};
-use crate::model::keys::DeadKey;
+use crate::model::ids::{HookId, TenantOrd};
+use crate::model::keys::DeliveryKey;
 use crate::model::ops::{Ops, UNROUTED_SINK};
 use crate::model::reason::INTERACTIVE;
 use crate::model::replay::ReplayJob;
@@ -64,15 +64,6 @@ pub struct ReplayCursor {
     pub(crate) after: DeadCursor,
 }
 
-impl ReplayCursor {
-    /// Starts at the dead letters of the time `at_ms`, or else at the first. They get the id of a job, which then gets their outcomes.
-    pub(crate) fn of_job(id: HookId, at_ms: Option<u64>) -> Self {
-        let before_ms = at_ms.unwrap_or(0).saturating_sub(1);
-        let after = DeadCursor(DeadKey { at_ms: before_ms, seq: Seq(u64::MAX), sink: u16::MAX });
-        Self { id, until_ms: at_ms.unwrap_or(u64::MAX), after }
-    }
-}
-
 impl fmt::Display for ReplayCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}.{}", self.id, self.until_ms, self.after)
@@ -97,13 +88,32 @@ impl FromStr for ReplayCursor {
 pub enum ReplayRequest {
     /// A step of a job, of at most this many rows.
     Job(Box<ReplayJob>, usize, RpcReplyPort<Result<ReplayJob, KvError>>),
+    /// Returns the decision for each of these rows that is a dead letter of the selection.
+    Rows(Box<RowReplay>, RpcReplyPort<Result<RowDecisions, KvError>>),
     Report(RpcReplyPort<Result<ReplayReport, KvError>>),
 }
+
+/// The dead letters that a resend replays in one batch.
+pub struct RowReplay {
+    pub(crate) replay_id: HookId,
+    pub(crate) rows: Vec<DeliveryKey>,
+    /// The ids of their hooks, and the sink that they must belong to.
+    pub(crate) selection: Selection,
+    pub(crate) options: ReplayOptions,
+}
+
+pub type RowDecisions = BTreeMap<DeliveryKey, Decision>;
 
 /// A selected dead letter.
 pub(crate) struct FoundDeadLetter {
     entry: DeadIndexEntry,
     row: FoundRow,
+}
+
+impl FoundDeadLetter {
+    pub(crate) fn key(&self) -> DeliveryKey {
+        self.entry.key.row()
+    }
 }
 
 enum FoundRow {

@@ -4,8 +4,10 @@ use serde_json::json;
 
 use super::DispatchState;
 use crate::bulk::{BulkChunk, BulkCounts, BulkPage, BulkStages, Decision, KeepReason, run_stages};
-use crate::dispatch::dlq::{DeadCursor, DeadPage, find, newest_ms};
-use crate::dispatch::operator::replay::{CHUNK, FoundDeadLetter, RevivedRows, Reviver};
+use crate::dispatch::dlq::{DeadCursor, DeadPage, find, find_rows, newest_ms};
+use crate::dispatch::operator::replay::{
+    CHUNK, FoundDeadLetter, RevivedRows, Reviver, RowDecisions, RowReplay,
+};
 use crate::dispatch::{ReplayChunk, ReplayCursor, ReplayReport, ReplayRequest, ReplayStep};
 use crate::model::audit::Entry;
 use crate::model::bulk::Selection;
@@ -57,30 +59,22 @@ impl BulkStages for ReplayStages<'_> {
     ) -> Result<(), KvError> {
         let state = &mut *self.state;
         let now_ms = state.clock.now_ms();
-        let RevivedRows { mut ops, tenants } =
-            self.reviver.batch(decided, now_ms, state.args.version);
+        let mut revived = self.reviver.batch(decided, now_ms, state.args.version);
 
         let mut entries = Vec::new();
         match &mut self.record {
             // The audit trail gets the first step of a replay, and each later one that has found rows.
             ReplayRecord::Audit(step) => {
                 if step.cursor.is_none() || counts.revived() + counts.skipped() > 0 {
-                    entries.push(audit_entry(step, self.reviver.replay_id, counts));
+                    entries.push(audit_entry(&step.selection, &self.reviver, counts));
                 }
             }
             ReplayRecord::Job(job) => {
                 advance(job, &self.page, counts, state.clock.shown_ms(now_ms));
-                job.put(ops.batch_mut());
+                job.put(revived.ops.batch_mut());
             }
         }
-
-        // Record this before the write: a write that fails may still have been applied.
-        state.lanes.rejoined(ops.marked_lanes());
-        state.record_due_now(tenants, now_ms);
-
-        state.writer.commit_or_apply(state.audit.as_ref(), ops.finish(), entries).await?;
-        state.args.events.emit(&Event::Replayed { rows: counts.revived() });
-        Ok(())
+        state.write_revived(revived, entries, counts).await
     }
 }
 
@@ -89,6 +83,10 @@ impl DispatchState {
         match request {
             ReplayRequest::Job(job, limit, reply) => {
                 let _ = reply.send(self.advance_job(*job, limit).await);
+                self.turn().await;
+            }
+            ReplayRequest::Rows(request, reply) => {
+                let _ = reply.send(self.replay_rows(*request).await);
                 self.turn().await;
             }
             ReplayRequest::Report(reply) => {
@@ -136,6 +134,46 @@ impl DispatchState {
         Ok(job)
     }
 
+    async fn replay_rows(&mut self, request: RowReplay) -> Result<RowDecisions, KvError> {
+        self.require_resync().await?;
+        let RowReplay { replay_id, rows, selection, options } = request;
+        let (store, sources) = (self.writer.store().clone(), self.args.sources.now());
+        let reviver = Reviver { store, sources, selection, options, replay_id };
+        let found = reviver.examine(find_rows(&reviver.store, &rows).await?).await?;
+
+        let mut counts = BulkCounts::default();
+        let mut decisions = RowDecisions::new();
+        let mut decided = Vec::new();
+        for dead in found {
+            let decision = reviver.decide(&dead);
+            counts.count(decision, 0);
+            decisions.insert(dead.key(), decision);
+            decided.push((decision, dead));
+        }
+
+        let has_effect = counts.revived() + counts.skipped() > 0;
+        let entry = has_effect.then(|| audit_entry(&reviver.selection, &reviver, &counts));
+        let revived = reviver.batch(decided, self.clock.now_ms(), self.args.version);
+        self.write_revived(revived, Vec::from_iter(entry), &counts).await?;
+        Ok(decisions)
+    }
+
+    async fn write_revived(
+        &mut self,
+        revived: RevivedRows,
+        entries: Vec<Entry>,
+        counts: &BulkCounts,
+    ) -> Result<(), KvError> {
+        // Record this before the write: a write that fails may still have been applied.
+        let RevivedRows { ops, tenants } = revived;
+        self.lanes.rejoined(ops.marked_lanes());
+        self.record_due_now(tenants, self.clock.now_ms());
+
+        self.writer.commit_or_apply(self.audit.as_ref(), ops.finish(), entries).await?;
+        self.args.events.emit(&Event::Replayed { rows: counts.revived() });
+        Ok(())
+    }
+
     async fn revive<'a>(
         &'a mut self,
         step: ReplayStep,
@@ -178,8 +216,9 @@ fn advance(job: &mut ReplayJob, page: &DeadPage, counts: &BulkCounts, shown_ms: 
     job.counts.skip(SkipReason::NoSink, counts.kept(KeepReason::NoSink));
 }
 
-fn audit_entry(step: &ReplayStep, replay_id: HookId, counts: &BulkCounts) -> Entry {
-    let selection = step.selection.clone();
+/// `requested` is the selection before the replay has bounded it.
+fn audit_entry(requested: &Selection, reviver: &Reviver, counts: &BulkCounts) -> Entry {
+    let selection = requested.clone();
     let detail = json!({
         "id": selection.ids.first(),
         "source_id": selection.source_id,
@@ -189,7 +228,9 @@ fn audit_entry(step: &ReplayStep, replay_id: HookId, counts: &BulkCounts) -> Ent
         "class": selection.reason,
         "moved": counts.revived(),
         "skipped": counts.skipped(),
-        "to_sink": step.options.to_sink,
+        "to_sink": reviver.options.to_sink,
     });
-    Entry::new("dlq.replay", replay_id.as_str()).tenant_if(selection.tenant_id).detail(detail)
+    Entry::new("dlq.replay", reviver.replay_id.as_str())
+        .tenant_if(selection.tenant_id)
+        .detail(detail)
 }

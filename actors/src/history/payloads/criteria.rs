@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use memchr::memchr;
+use memchr::memmem::Finder;
 use serde::de::IgnoredAny;
 
 use crate::archive::HookMatcher;
@@ -59,6 +61,8 @@ impl PayloadCriteria {
         // The event type is tested later, with the hook's history.
         let by_metadata = HistoryQuery { event_type: None, ..self.query.clone() };
 
+        let text = self.query.text.as_deref().map(TextFinder::new);
+
         let mut hits = Vec::new();
         let mut undecodable = 0;
         for (label, value) in values {
@@ -67,7 +71,7 @@ impl PayloadCriteria {
                 continue;
             };
             if by_metadata.admits(hook.id, &Summary::of(&hook, None))
-                && let Some(hit) = self.test(hook, value.len())
+                && let Some(hit) = self.test(hook, value.len(), text.as_ref())
                 && !is_erased(&self.store, &hit.hook)?
             {
                 hits.push((label, hit));
@@ -77,7 +81,7 @@ impl PayloadCriteria {
     }
 
     /// Applies the filter and the text. Returns `None` if one of them rules the hook out.
-    fn test(&self, hook: Envelope, bytes: usize) -> Option<PayloadHit> {
+    fn test(&self, hook: Envelope, bytes: usize, text: Option<&TextFinder>) -> Option<PayloadHit> {
         let (filter_holds, advice) = match &self.matcher {
             Some(matcher) => matcher.test(&hook),
             None => (Some(true), None),
@@ -86,8 +90,8 @@ impl PayloadCriteria {
             return None;
         }
 
-        let has_text = match &self.query.text {
-            Some(text) => contains(&hook, text),
+        let has_text = match text {
+            Some(text) => text.is_in(&hook),
             None => Some(true),
         };
         if has_text == Some(false) {
@@ -103,23 +107,40 @@ impl PayloadCriteria {
     }
 }
 
-/// Whether the body, or a decoded value of a form, has `text` in any case, with or without JSON escapes. `None` if the body
-/// cannot be decompressed.
-fn contains(hook: &Envelope, text: &str) -> Option<bool> {
-    // Not `str::to_lowercase`, whose result for a final sigma depends on the next character.
-    let fold = |bytes: &[u8]| match std::str::from_utf8(bytes) {
-        Ok(ascii) if ascii.is_ascii() => ascii.to_ascii_lowercase(),
-        Ok(_) | Err(_) => {
-            String::from_utf8_lossy(bytes).chars().flat_map(char::to_lowercase).collect()
-        }
-    };
+/// Finds a text in any case.
+struct TextFinder(Finder<'static>);
 
-    let body = decoded_body(hook)?;
-    let text = fold(text.as_bytes());
-    let has_text =
-        |bytes: &[u8]| any_decoding(bytes, MAX_JSON_LEVELS, &|part| fold(part).contains(&text));
-    let mut fields = form_fields(hook, &body).into_iter().flatten();
-    Some(has_text(&body) || fields.any(|(_, value)| has_text(&value)))
+impl TextFinder {
+    fn new(text: &str) -> Self {
+        Self(Finder::new(&folded(text.as_bytes())).into_owned())
+    }
+
+    /// Whether the body, or a decoded value of a form, has the text, with or without JSON escapes. `None` if the body cannot be
+    /// decompressed.
+    fn is_in(&self, hook: &Envelope) -> Option<bool> {
+        let body = decoded_body(hook)?;
+        let is_in_part = |part: &[u8]| self.0.find(&folded(part)).is_some();
+        let has_text = |bytes: &[u8]| any_decoding(bytes, MAX_JSON_LEVELS, &is_in_part);
+        let mut fields = form_fields(hook, &body).into_iter().flatten();
+        Some(has_text(&body) || fields.any(|(_, value)| has_text(&value)))
+    }
+}
+
+fn folded(bytes: &[u8]) -> Vec<u8> {
+    if bytes.is_ascii() {
+        return bytes.to_ascii_lowercase();
+    }
+
+    // Each other character is converted alone, because the result for a sigma would depend on its neighbours.
+    let mut lower = Vec::with_capacity(bytes.len());
+    for piece in
+        String::from_utf8_lossy(bytes).split_inclusive(|character: char| !character.is_ascii())
+    {
+        let (ascii, other) = piece.split_at(piece.floor_char_boundary(piece.len() - 1));
+        lower.extend(ascii.bytes().map(|byte| byte.to_ascii_lowercase()));
+        lower.extend(other.to_lowercase().bytes());
+    }
+    lower
 }
 
 /// Whether `test` holds for the bytes, or for one of their JSON strings after up to `levels` decodings.
@@ -127,10 +148,11 @@ fn any_decoding(bytes: &[u8], levels: u8, test: &impl Fn(&[u8]) -> bool) -> bool
     if test(bytes) {
         return true;
     }
-    let mut decoded =
-        json_strings(bytes).filter_map(|quoted| serde_json::from_slice::<String>(quoted).ok());
+    // Decoding changes only a string with an escape.
+    let escaped = json_strings(bytes).filter(|quoted| memchr(b'\\', quoted).is_some());
+    let mut decoded = escaped.filter_map(|quoted| serde_json::from_slice::<String>(quoted).ok());
     levels > 0
-        && bytes.contains(&b'\\')
+        && memchr(b'\\', bytes).is_some()
         && decoded.any(|string| any_decoding(string.as_bytes(), levels - 1, test))
 }
 

@@ -15,14 +15,10 @@ use self::rows::TrafficRows;
 use super::chunk::HookChunk;
 use super::read::HistoryView;
 use super::{HistoryEntry, HistoryQuery, Unreadable};
-use crate::model::cf::Cf;
-use crate::model::erase_job::erased_hook_key;
 use crate::model::failure::FailureClass;
 use crate::model::history::HistoryKey;
-use crate::model::keys::DeliveryKey;
 use crate::ports::{Direction, KvError, Moment};
 use crate::sources::SourceSet;
-use crate::store::{ReadAhead, after, skipped};
 
 /// The most rows of a result, which bounds its memory. It suffices for 30 days with the most groups on each.
 pub const MAX_ROWS: usize = 40_000;
@@ -33,9 +29,6 @@ const CHUNK_ROWS: usize = 1_024;
 /// The chunks that are read from one snapshot. A reopen of the store waits for them, and a client that leaves ends the count
 /// only after them.
 const STEP_CHUNKS: usize = 64;
-
-/// The most seqs whose delivery rows are read ahead for a chunk. A replayed copy has a far higher seq than its neighbours.
-const SEQS_AHEAD: u64 = 2 * CHUNK_ROWS as u64;
 
 /// A count in progress.
 pub(crate) struct TrafficCount {
@@ -99,7 +92,7 @@ impl TrafficCount {
 
     fn add_chunk(&mut self, view: &HistoryView, store: &dyn Moment) -> Result<(), KvError> {
         let chunk = HookChunk::take(store, &mut self.unread, Direction::Forward, CHUNK_ROWS)?;
-        let store = read_ahead(store, &chunk);
+        let store = chunk.read_ahead(store);
 
         for (id, rows) in chunk.hooks() {
             self.reached_ms = Some(id.at_ms());
@@ -130,21 +123,4 @@ impl TrafficCount {
             self.rows.add(part, &counted);
         }
     }
-}
-
-/// Besides its history, a hook can need its rows in the queue, its skips, and the row that marks it as erased. Each of those
-/// reads alone would take longer than the rest of its count.
-fn read_ahead<'a>(store: &'a dyn Moment, chunk: &HookChunk) -> ReadAhead<'a> {
-    let mut ahead = ReadAhead::new(store);
-    if let (Some((first, _)), Some((last, _))) = (chunk.hooks().next(), chunk.hooks().next_back()) {
-        let last_skips = skipped::rows_of_hook(last);
-        ahead.add(Cf::Default, skipped::rows_of_hook(first).start..after(&last_skips.end));
-        ahead.add(Cf::Default, erased_hook_key(first)..after(&erased_hook_key(last)));
-    }
-    if let (Some(first), Some(last)) = (chunk.seqs().min(), chunk.seqs().max()) {
-        let last = last.min(first.plus(SEQS_AHEAD));
-        ahead
-            .add(Cf::Deliveries, DeliveryKey::of_hook(first).start..DeliveryKey::of_hook(last).end);
-    }
-    ahead
 }

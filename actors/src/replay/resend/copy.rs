@@ -1,4 +1,4 @@
-//! Commits a copy of one hook, for a resend or a redelivery.
+//! Commits copies of hooks, for a resend or a redelivery.
 
 use std::sync::Arc;
 
@@ -53,42 +53,80 @@ impl<'a> CopySender<'a> {
 
     /// Durably queues the copy, and returns the number of its deliveries.
     pub(crate) async fn send(&self, request: CopyRequest) -> Result<u64, CopyError> {
-        let CopyRequest { hook, encoder, sinks } = request;
-        let hook_id = hook.id;
-        let entry = audit_entry(&hook, encoder.replay_id);
-
-        let sources = self.sources.now();
-        let encode = move || {
-            let value = hook.encode(encoder.version).into();
-            copy_of(encoder, &sources, &hook, value, sinks.as_ref())
-        };
-        let encoded = self.cpu.run_bulk(encode).await.ok_or(CopyError::NotEncoded)?;
-        let copy = encoded.map_err(CopyError::Excluded)?;
-        let deliveries = copy.rows();
-
-        // The Writer commits the copy, so the audit row cannot share its batch.
-        let pending = self.begin_audit_row(entry).await?;
-        let answer = self.committer.commit(vec![copy]).await.pop().unwrap_or(CommitAnswer::Unknown);
-        if let Some(pending) = pending {
-            end_audit_row(pending, &answer).await;
-        }
-
-        match outcome_of(hook_id, deliveries, answer) {
-            Ok(HookOutcome::Moved { deliveries }) => Ok(deliveries),
-            Ok(HookOutcome::Skipped(reason)) => Err(CopyError::Excluded(reason.into())),
-            Ok(HookOutcome::Interactive) => Err(CopyError::Excluded(Exclusion::Interactive)),
-            Err(StepBlocked { .. }) => Err(CopyError::NotConfirmed),
-        }
+        self.send_all(vec![request]).await?.pop().unwrap_or(Err(CopyError::NotConfirmed))
     }
 
-    async fn begin_audit_row(&self, entry: Entry) -> Result<Option<Pending>, CopyError> {
-        let Some(audit) = self.audit else { return Ok(None) };
+    /// Like [`Self::send`] for each request, in order and with one fsync. After the outer error, no copy is queued.
+    pub(super) async fn send_all(
+        &self,
+        requests: Vec<CopyRequest>,
+    ) -> Result<Vec<Result<u64, CopyError>>, CopyError> {
+        let (sources, is_audited) = (self.sources.now(), self.audit.is_some());
+        let encode = move |CopyRequest { hook, encoder, sinks }| {
+            let value = hook.encode(encoder.version).into();
+            let copy = copy_of(encoder, &sources, &hook, value, sinks.as_ref())?;
+            Ok((hook.id, copy, is_audited.then(|| audit_entry(&hook, encoder.replay_id))))
+        };
+        let encoded = self.cpu.run_bulk(move || requests.into_iter().map(encode).collect());
+        let encoded: Vec<Result<_, Exclusion>> = encoded.await.ok_or(CopyError::NotEncoded)?;
+
+        // The Writer commits the copies, so their audit rows cannot share its batch.
+        let mut copies = Vec::new();
+        let mut submissions = Vec::new();
+        for hook in encoded {
+            submissions.push(match hook {
+                Ok((hook_id, copy, entry)) => {
+                    let audit_row = self.begin_audit_row(entry).await?;
+                    let deliveries = copy.rows();
+                    copies.push(copy);
+                    Ok(SubmittedCopy { hook_id, deliveries, audit_row })
+                }
+                Err(exclusion) => Err(CopyError::Excluded(exclusion)),
+            });
+        }
+
+        let mut answers =
+            if copies.is_empty() { Vec::new() } else { self.committer.commit(copies).await }
+                .into_iter();
+        let mut results = Vec::new();
+        for submission in submissions {
+            results.push(match submission {
+                Ok(copy) => copy.finish(answers.next().unwrap_or(CommitAnswer::Unknown)).await,
+                Err(error) => Err(error),
+            });
+        }
+        Ok(results)
+    }
+
+    async fn begin_audit_row(&self, entry: Option<Entry>) -> Result<Option<Pending>, CopyError> {
+        let Some((audit, entry)) = self.audit.zip(entry) else { return Ok(None) };
         let pending = audit.begin(entry).await;
         if !pending.is_stored() {
             pending.discard().await;
             return Err(CopyError::NotAudited);
         }
         Ok(Some(pending))
+    }
+}
+
+/// A copy whose commit is in progress.
+struct SubmittedCopy {
+    hook_id: HookId,
+    deliveries: u64,
+    audit_row: Option<Pending>,
+}
+
+impl SubmittedCopy {
+    async fn finish(self, answer: CommitAnswer) -> Result<u64, CopyError> {
+        if let Some(pending) = self.audit_row {
+            end_audit_row(pending, &answer).await;
+        }
+        match outcome_of(self.hook_id, self.deliveries, answer) {
+            Ok(HookOutcome::Moved { deliveries }) => Ok(deliveries),
+            Ok(HookOutcome::Skipped(reason)) => Err(CopyError::Excluded(reason.into())),
+            Ok(HookOutcome::Interactive) => Err(CopyError::Excluded(Exclusion::Interactive)),
+            Err(StepBlocked { .. }) => Err(CopyError::NotConfirmed),
+        }
     }
 }
 

@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 
 use crate::dispatch::{Pauses, SinkRef};
 use crate::history::{DeliveryEntry, HistoryEntry, HistoryQuery, Outcome};
-use crate::model::ids::{HookId, Seq};
+use crate::model::ids::HookId;
+use crate::model::keys::DeliveryKey;
 use crate::model::reason::{INTERACTIVE, ReasonClass};
 use crate::model::replay::SkipReason;
 use crate::model::reply::ONLY_BY_ID;
@@ -24,19 +25,19 @@ pub(super) const EVERY_SINK: &str = "*";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ResendAction {
-    /// Attempt the sink's waiting delivery of this seq now.
-    Retry(Seq),
-    /// Replay the dead letter of this sink and time.
+    /// Attempt this waiting delivery of the sink now.
+    Retry(DeliveryKey),
+    /// Replay this dead letter of `from_sink`.
     Replay {
         from_sink: String,
-        dead_at_ms: Option<u64>,
+        row: DeliveryKey,
         /// The sink takes over the dead letter of another, although it has the hook.
         is_repeat: bool,
     },
     /// Replay this dead letter only so that Dispatch ends it, because a newer hook has superseded it.
     EndSuperseded {
         from_sink: String,
-        dead_at_ms: Option<u64>,
+        row: DeliveryKey,
     },
     Copy(CopyReason),
     Leave(LeaveReason),
@@ -297,7 +298,7 @@ impl ResendRules {
         let taken_over = self.taken_over(hook, &decision.sink);
         let waiting = taken_over.into_iter().find(|delivery| delivery.is_waiting())?;
         let sink = hook.sink_of(waiting);
-        let action = ResendAction::Retry(Seq(waiting.seq));
+        let action = ResendAction::Retry(waiting.key());
         (!hook.can_receive(&sink)).then_some(SinkDecision { sink, action })
     }
 
@@ -405,7 +406,7 @@ impl ResendRules {
             match deliveries.iter().find(|delivery| self.may_retry(delivery)) {
                 None => Leave(LeaveReason::NowRetrying),
                 Some(_) if self.is_paused(hook, sink) => Leave(LeaveReason::Paused),
-                Some(waiting) => ResendAction::Retry(Seq(waiting.seq)),
+                Some(waiting) => ResendAction::Retry(waiting.key()),
             }
         } else if just_ended().any(|own| own.has_succeeded())
             || self.is_sent_by_repeated_job(&deliveries)
@@ -459,7 +460,7 @@ impl ResendRules {
             if is_repeat && self.undelivered_only {
                 return ResendAction::Leave(LeaveReason::Delivered);
             }
-            ResendAction::Replay { from_sink, dead_at_ms: dead.ended_at, is_repeat }
+            ResendAction::Replay { from_sink, row: dead.key(), is_repeat }
         } else {
             ResendAction::Copy(copy_reason(hook, deliveries))
         }

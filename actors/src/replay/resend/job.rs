@@ -2,16 +2,17 @@
 //!
 //! History shows what an interrupted step has sent, so a restart sends no hook twice.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use tokio::task::JoinSet;
 
 use super::counts::ResendCounter;
 use super::decision::{HookState, ResendRules};
-use super::matches::{Match, MatchFinder, ResendInputs, fetch};
+use super::matches::{Match, MatchFinder, ResendInputs, fetch, refresh};
 use super::request::{HookRequest, JobDecider};
-use super::sender::{ClosedBreakers, ResendSender};
+use super::sender::{ClosedBreakers, DecidedHook, ResendSender};
 use super::skipped::settle_skips;
+use crate::archive::HookFetcher;
 use crate::dispatch::Pauses;
 use crate::history::Outcome;
 use crate::model::envelope::Envelope;
@@ -20,10 +21,11 @@ use crate::replay::ReplayerArgs;
 use crate::replay::commit::{JobStep, MAX_STEP_BYTES, StepBlocked};
 use crate::replay::jobs::JobTable;
 use crate::replay::search::JobSearch;
-use crate::sources::Found;
+use crate::sources::{Found, SourceSet};
+use crate::store::skipped::SkippedDelivery;
 
-/// The most hooks of one step. Each copy has its own fsync, and requests about jobs wait for the step.
-pub(super) const MAX_STEP_HOOKS: usize = 16;
+/// The most hooks that are read at a time, and so the most of one step.
+pub(super) const MAX_STEP_HOOKS: usize = 1_000;
 
 const INCOMPLETE: &str = "the search could not cover or decide some hooks, and they were not sent; `ankusa ctl search` lists the causes";
 
@@ -38,9 +40,18 @@ pub(in crate::replay) struct ResendJob {
 /// The matches after a job's cursor.
 #[derive(Default)]
 struct NextHooks {
-    /// Those of the next step, each with its request or the reason that it cannot be copied.
-    loaded: VecDeque<(Match, Result<Envelope, SkipReason>)>,
+    /// Those of the next steps.
+    loaded: VecDeque<LoadedHook>,
     finder: MatchFinder,
+    fetcher: HookFetcher,
+}
+
+struct LoadedHook {
+    found: Match,
+    /// Its request, or the reason that it cannot be copied.
+    request: Result<Envelope, SkipReason>,
+    /// It is sent and counted. The cursor passes it once that is also true of all earlier hooks.
+    is_done: bool,
 }
 
 /// What a job remembers of the hooks that it has sent.
@@ -76,14 +87,12 @@ impl ResendJob {
             ..ResendRules::of_job(&step.job, &search, jobs.iter(), pauses)
         };
         let decider = JobDecider { store: &args.store, rules: &rules, search: &search };
-        for _ in 0..step.limit {
-            let Some((found, hook)) = self.next.loaded.front_mut() else { break };
-            found.refresh(ResendInputs::of(args)).await?;
-            self.sending.send(args, &decider, found, HookRequest::of(hook), step).await?;
+        let sent = self.sending.send(args, &decider, self.next.for_step(step.limit), step).await;
+        while let Some(done) = self.next.loaded.pop_front_if(|hook| hook.is_done) {
             step.job.counts.scanned += 1;
-            step.job.cursor = found.cursor.clone();
-            self.next.loaded.pop_front();
+            step.job.cursor = done.found.cursor;
         }
+        sent?;
 
         if self.next.loaded.is_empty() && self.next.finder.is_exhausted() {
             step.job.set_state(JobStatus::Done, args.clock.now_ms());
@@ -105,20 +114,25 @@ impl NextHooks {
         search: JobSearch,
     ) -> Result<Self, StepBlocked> {
         self.finder.select(ResendInputs::of(&args), &job, &search).await?;
+        let matches = self.finder.take(MAX_STEP_HOOKS, MAX_STEP_BYTES);
 
-        let mut bytes = 0;
-        while self.loaded.len() < MAX_STEP_HOOKS
-            && bytes < MAX_STEP_BYTES
-            && let Some(mut found) = self.finder.take()
-        {
-            let hook = match found.hook.take() {
+        let unread = matches.iter().filter(|found| found.hook.is_none());
+        self.fetcher.expect(&args.archive, &unread.map(Match::location).collect::<Vec<_>>()).await;
+        for mut found in matches {
+            let request = match found.hook.take() {
                 Some(hook) => Ok(hook),
-                None => fetch(&args.archive, found.id).await?,
+                None => fetch(&mut self.fetcher, &args.archive, found.id).await?,
             };
-            bytes += hook.as_ref().map_or(0, |hook| hook.body.len() as u64);
-            self.loaded.push_back((found, hook));
+            self.loaded.push_back(LoadedHook { found, request, is_done: false });
         }
         Ok(self)
+    }
+
+    /// Returns up to `limit` hooks. A hook that occurs again ends them, because its second decision must see the first.
+    fn for_step(&mut self, limit: usize) -> Vec<&mut LoadedHook> {
+        let mut ids = BTreeSet::new();
+        let hooks = self.loaded.iter_mut().filter(|hook| !hook.is_done).take(limit);
+        hooks.take_while(|hook| ids.insert(hook.found.id)).collect()
     }
 }
 
@@ -170,46 +184,94 @@ fn repeats(job: &ReplayJob, earlier: &ReplayJob) -> bool {
 }
 
 impl SendProgress {
-    /// Sends one match, and counts what was done.
+    /// Sends the hooks of one step, counts what was done, and marks the hooks that are done.
     async fn send(
         &mut self,
         args: &ReplayerArgs,
         decider: &JobDecider<'_>,
-        found: &Match,
-        request: HookRequest<'_>,
+        mut hooks: Vec<&mut LoadedHook>,
         step: &mut JobStep,
     ) -> Result<(), StepBlocked> {
-        let Some(entry) = &found.entry else { return Ok(()) };
-        let sources = args.sources.now();
-        let source = match sources.find(&entry.source_id) {
-            Found::Source(source) => source,
-            Found::Unknown => {
-                step.job.counts.skip(SkipReason::UnknownSource, 1);
-                return Ok(());
-            }
-            Found::Unreadable => return Err(StepBlocked::by_source(&entry.source_id)),
-        };
-
+        if hooks.is_empty() {
+            return Ok(());
+        }
         let JobDecider { rules, search, .. } = *decider;
-        let state = HookState { entry, source };
-        let mut decisions =
-            decider.decide(&sources, state, request).await.map_err(StepBlocked::by)?;
+        refresh(ResendInputs::of(args), hooks.iter_mut().map(|hook| &mut hook.found).collect())
+            .await?;
+        let has_skips =
+            args.store.read_live(SkippedDelivery::is_any_listed).await.map_err(StepBlocked::by)?;
+
+        let sources = args.sources.now();
+        let mut decided = Vec::new();
+        let mut done_marks = Vec::new();
+        let mut result = Ok(());
+        for LoadedHook { found, request, is_done } in hooks {
+            match decide(decider, &sources, found, HookRequest::of(request), step).await {
+                Ok(Some(hook)) => {
+                    decided.push(hook);
+                    done_marks.push(is_done);
+                }
+                Ok(None) => *is_done = true,
+                // The hooks before it are still sent.
+                Err(blocked) => {
+                    result = Err(blocked);
+                    break;
+                }
+            }
+        }
 
         let sender = ResendSender {
             args,
             audit: None,
             replay_id: rules.replay_id,
-            is_by_hand: decider.is_by_hand(state, request),
-            ends_delay: search.names(found.id),
             spares_retries: rules.spares_retries(),
-            state,
         };
-        sender.send(&mut decisions, request.envelope(), &mut self.closed).await?;
-        let settled = settle_skips(&args.store, state, &decisions, search.criteria.skipped).await;
-        settled.map_err(StepBlocked::by)?;
+        result = sender.send(&mut decided, &mut self.closed).await.and(result);
 
-        self.counter.count(&mut step.job, &decisions, state, rules);
-        step.deliveries += decisions.iter().filter(|own| own.action.queues()).count() as u64;
-        Ok(())
+        for (hook, is_done) in decided.into_iter().zip(done_marks).filter(|(hook, _)| hook.is_sent)
+        {
+            let DecidedHook { state, decisions, .. } = hook;
+            if has_skips
+                && let Err(error) =
+                    settle_skips(&args.store, state, &decisions, search.criteria.skipped).await
+            {
+                result = Err(StepBlocked::by(error));
+                continue;
+            }
+
+            self.counter.count(&mut step.job, &decisions, state, rules);
+            step.deliveries += decisions.iter().filter(|own| own.action.queues()).count() as u64;
+            *is_done = true;
+        }
+        result
     }
+}
+
+/// Returns `None` for a hook whose source is gone, and counts it.
+async fn decide<'a>(
+    decider: &JobDecider<'_>,
+    sources: &'a SourceSet,
+    found: &'a Match,
+    request: HookRequest<'a>,
+    step: &mut JobStep,
+) -> Result<Option<DecidedHook<'a>>, StepBlocked> {
+    let Some(entry) = &found.entry else { return Ok(None) };
+    let source = match sources.find(&entry.source_id) {
+        Found::Source(source) => source,
+        Found::Unknown => {
+            step.job.counts.skip(SkipReason::UnknownSource, 1);
+            return Ok(None);
+        }
+        Found::Unreadable => return Err(StepBlocked::by_source(&entry.source_id)),
+    };
+
+    let state = HookState { entry, source };
+    Ok(Some(DecidedHook {
+        state,
+        request: request.envelope(),
+        decisions: decider.decide(sources, state, request).await.map_err(StepBlocked::by)?,
+        is_by_hand: decider.is_by_hand(state, request),
+        ends_delay: decider.search.names(found.id),
+        is_sent: false,
+    }))
 }

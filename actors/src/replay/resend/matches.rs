@@ -1,7 +1,7 @@
 //! Selects the next hooks of a job or of its dry run, oldest first.
 //!
 //! A search returns its newest matches first. So the job runs it to its end, keeps the oldest matches, and searches again from
-//! its cursor if there were more. A job for waiting deliveries or dead letters walks the queue instead, which has them
+//! its cursor if there were more, up to a time that the first search has noted. A job for waiting deliveries or dead letters walks the queue instead, which has them
 //! whatever the retention of history. For the same reason, a job for skipped deliveries walks their list.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use super::job::MAX_STEP_HOOKS;
 use super::skipped::SkipSelection;
-use crate::archive::{ArchiveError, ArchiveHandle, Fetched, HookLocation, LocalSearch};
+use crate::archive::{ArchiveError, ArchiveHandle, Fetched, HookFetcher, HookLocation};
 use crate::history::queued::QueuedMatch;
 use crate::history::{HistoryEntry, HistoryQuery, Outcome};
 use crate::model::envelope::Envelope;
@@ -25,8 +25,11 @@ use crate::store::skipped::SkippedDelivery;
 /// The most matches of a search that are kept with their history.
 const MAX_KEPT: usize = 10_000;
 
-/// The hooks that a dry run reads from the queue at a time.
-const COUNTED_PAGE_HOOKS: usize = 1_000;
+/// A search notes the time of one in this many of the matches that it does not keep.
+const MATCHES_PER_BOUND: u64 = MAX_KEPT as u64 / 2;
+
+/// The size that is assumed for a hook of which only a skipped delivery is known.
+const UNKNOWN_SIZE_BYTES: u64 = 128 << 10;
 
 /// The parts of the node that a selection reads.
 #[derive(Clone, Copy)]
@@ -57,16 +60,45 @@ impl Match {
         Self { id, entry, hook, cursor: JobCursor::After(id.as_str().as_bytes().to_vec()) }
     }
 
-    /// Reads the hook's deliveries again, because they may have changed since the search.
-    pub(super) async fn refresh(&mut self, node: ResendInputs<'_>) -> Result<(), StepBlocked> {
-        let mut current = node.search.current_entry(self.id).await.map_err(StepBlocked::by)?;
-        if let (None, Some(seq)) = (&current, self.cursor.last_seq()) {
+    /// Returns its id, and its seq if history has that.
+    pub(super) fn location(&self) -> (HookId, Option<Seq>) {
+        (self.id, self.entry.as_ref().and_then(|entry| entry.seq).map(Seq))
+    }
+
+    fn body_bytes(&self) -> u64 {
+        match (&self.hook, &self.entry) {
+            (Some(hook), _) => hook.body.len() as u64,
+            (None, Some(entry)) if entry.is_recorded() || entry.size > 0 => entry.size,
+            (None, _) => UNKNOWN_SIZE_BYTES,
+        }
+    }
+}
+
+/// Reads the hooks' deliveries again, because they may have changed since the search.
+pub(super) async fn refresh(
+    node: ResendInputs<'_>,
+    matches: Vec<&mut Match>,
+) -> Result<(), StepBlocked> {
+    if matches.is_empty() {
+        return Ok(());
+    }
+    let entries = node.search.current_entries(matches.iter().map(|found| found.id).collect()).await;
+    for (found, mut current) in matches.into_iter().zip(entries.map_err(StepBlocked::by)?) {
+        if let (None, Some(seq)) = (&current, found.cursor.last_seq()) {
             let rows = node.search.queued_matches(HistoryQuery::default(), seq..seq.plus(1), 1);
             current = rows.await.map_err(StepBlocked::by)?.matches.pop().map(|own| own.entry);
         }
-        self.entry = current.or(self.entry.take());
-        Ok(())
+        found.entry = current.or(found.entry.take());
     }
+    Ok(())
+}
+
+/// A time at which a later search can end, so that a job does not search its entire range for every [`MAX_KEPT`] matches.
+#[derive(Clone, Copy)]
+struct SearchBound {
+    until_ms: u64,
+    /// About this many matches are newer. It is never 0, so the job always ends with a search that has no bound.
+    later: u64,
 }
 
 /// The matches after a job's cursor.
@@ -77,6 +109,8 @@ pub(super) struct MatchFinder {
     found: VecDeque<Match>,
     /// The least number of still later ones, which need another read. `None` before the first.
     beyond: Option<u64>,
+    /// The earliest is last.
+    bounds: Vec<SearchBound>,
     /// The hooks that were found in the queue, and that are there again under a later seq.
     with_later_copy: BTreeSet<HookId>,
     /// Hooks that may match were left out.
@@ -96,8 +130,18 @@ impl MatchFinder {
         self.beyond.is_some() && self.remaining() == 0
     }
 
-    pub(super) fn take(&mut self) -> Option<Match> {
-        self.found.pop_front()
+    /// Removes the first matches, up to these limits. The last one can exceed that of the bytes.
+    pub(super) fn take(&mut self, max_hooks: usize, max_bytes: u64) -> Vec<Match> {
+        let mut taken = Vec::new();
+        let mut bytes = 0;
+        while taken.len() < max_hooks
+            && bytes < max_bytes
+            && let Some(found) = self.found.pop_front()
+        {
+            bytes += found.body_bytes();
+            taken.push(found);
+        }
+        taken
     }
 
     /// Finds the next matches after the job's cursor, unless some are still to be [taken](Self::take).
@@ -127,11 +171,10 @@ impl MatchFinder {
         job: &ReplayJob,
         search: &JobSearch,
     ) -> Result<u64, StepBlocked> {
-        let limit = if self.counts_up_to.is_some() { COUNTED_PAGE_HOOKS } else { MAX_STEP_HOOKS };
         let end = job.last_seq.unwrap_or_default().plus(1);
         let mut next = Some(job.cursor.last_seq().map_or(Seq::FIRST, |seq| seq.plus(1)));
         while let Some(start) = next.filter(|_| self.found.is_empty()) {
-            let page = node.search.queued_matches(search.query.clone(), start..end, limit);
+            let page = node.search.queued_matches(search.query.clone(), start..end, MAX_STEP_HOOKS);
             let page = page.await.map_err(StepBlocked::by)?;
             next = page.next;
             self.is_incomplete |= page.is_incomplete;
@@ -167,11 +210,13 @@ impl MatchFinder {
 
         for skips in page.skips.chunk_by(|a, b| a.hook_id == b.hook_id) {
             let hook = skips.iter().find_map(SkippedDelivery::kept_hook);
-            let mut found =
-                Match::in_order_of_id(skips[0].hook_id, Some(entry_of(&skips[0])), hook);
-            found.refresh(node).await?;
-            self.found.push_back(found);
+            self.found.push_back(Match::in_order_of_id(
+                skips[0].hook_id,
+                Some(entry_of(&skips[0])),
+                hook,
+            ));
         }
+        refresh(node, self.found.iter_mut().collect()).await?;
         Ok(page.continues_after.is_some().into())
     }
 
@@ -188,13 +233,22 @@ impl MatchFinder {
             return Ok(0);
         }
 
+        // The bounds that the cursor has reached are of no use.
+        let bound = std::iter::from_fn(|| self.bounds.pop())
+            .find(|bound| Some(bound.until_ms) > query.since_ms);
+        if let Some(SearchBound { until_ms, .. }) = bound {
+            query.until_ms = Some(until_ms);
+        }
+
         // A job of the kind `search` does not count the hooks that it leaves out.
         let criteria = &search.criteria;
         let undelivered_to = criteria.to_sink.as_deref().filter(|_| criteria.undelivered_only);
         let undelivered_to = undelivered_to.filter(|_| !criteria.is_resend());
 
         let is_handled = |id: HookId| after.is_some_and(|after| id <= after);
-        let mut kept = KeptMatches { counts_up_to: self.counts_up_to, ..KeptMatches::default() };
+        let dropped = bound.map_or(0, |bound| bound.later);
+        let mut kept =
+            KeptMatches { counts_up_to: self.counts_up_to, dropped, ..KeptMatches::default() };
         let mut keep = |entry: HistoryEntry| {
             let is_selected = !is_handled(entry.id)
                 && search.admits(entry.id)
@@ -208,6 +262,7 @@ impl MatchFinder {
         let has_every_id = search.lists_only(|id| is_handled(id) || kept.entries.contains_key(&id));
         self.is_incomplete |= !is_complete && !has_every_id;
 
+        self.bounds.extend(kept.bounds);
         let entries = kept.entries.into_iter();
         self.found = entries.map(|(id, entry)| Match::in_order_of_id(id, entry, None)).collect();
         Ok(kept.dropped)
@@ -221,6 +276,7 @@ struct KeptMatches {
     counts_up_to: Option<usize>,
     entries: BTreeMap<HookId, Option<HistoryEntry>>,
     dropped: u64,
+    bounds: Vec<SearchBound>,
 }
 
 impl KeptMatches {
@@ -228,8 +284,12 @@ impl KeptMatches {
         let id = entry.id;
         let Some(limit) = self.counts_up_to else {
             self.entries.insert(id, Some(entry));
-            if self.entries.len() > MAX_KEPT {
-                self.entries.pop_last();
+            if self.entries.len() > MAX_KEPT
+                && let Some((newest, _)) = self.entries.pop_last()
+            {
+                if self.dropped > 0 && self.dropped.is_multiple_of(MATCHES_PER_BOUND) {
+                    self.bounds.push(SearchBound { until_ms: newest.at_ms(), later: self.dropped });
+                }
                 self.dropped += 1;
             }
             return ControlFlow::Continue(());
@@ -269,10 +329,11 @@ fn is_undelivered(hook: &HistoryEntry, sink: &str) -> bool {
 
 /// Returns a hook, or the reason that it cannot be copied. Only a failure that may pass blocks the job.
 pub(super) async fn fetch(
+    fetcher: &mut HookFetcher,
     archive: &ArchiveHandle,
     id: HookId,
 ) -> Result<Result<Envelope, SkipReason>, StepBlocked> {
-    Ok(match archive.fetch(id, LocalSearch::Nearby).await {
+    Ok(match fetcher.fetch(archive, id).await {
         Ok(Fetched::Found(hook)) if hook.location == HookLocation::Quarantine => {
             Err(SkipReason::Unverified)
         }

@@ -11,8 +11,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::counts::{ResendCounter, StillWaiting, take_retried};
 use super::decision::{HookState, ResendAction, ResendRules, SinkDecision};
-use super::matches::{Match, MatchFinder, ResendInputs, fetch};
+use super::job::MAX_STEP_HOOKS;
+use super::matches::{Match, MatchFinder, ResendInputs, fetch, refresh};
 use super::request::{HookRequest, JobDecider};
+use crate::archive::HookFetcher;
 use crate::dispatch::{Pauses, SinkRef};
 use crate::history::CoveredNodes;
 use crate::model::envelope::Envelope;
@@ -101,6 +103,7 @@ struct Planner<'a> {
     /// It gets the cursor and the counts that the real one would.
     job: ReplayJob,
     counter: ResendCounter,
+    fetcher: HookFetcher,
     reads_until: Option<Instant>,
     plan: ResendPlan,
 }
@@ -160,7 +163,7 @@ impl Planner<'_> {
         if Instant::now() >= deadline {
             return None;
         }
-        timeout_at(deadline, fetch(self.node.archive, id)).await.ok()?.ok()
+        timeout_at(deadline, fetch(&mut self.fetcher, self.node.archive, id)).await.ok()?.ok()
     }
 
     fn finish(self) -> ResendPlan {
@@ -199,16 +202,18 @@ pub(crate) async fn plan_resend(
         decider: JobDecider { store: node.store, rules: &rules, search: &search },
         job,
         counter: ResendCounter::default(),
+        fetcher: HookFetcher::default(),
         reads_until: None,
         plan: ResendPlan { searched_at: rules.searched_at_ms, ..ResendPlan::default() },
     };
     let mut finder = MatchFinder::for_dry_run(MAX_COUNTED);
     while !finder.is_exhausted() && !planner.plan.more {
         finder.select(node, &planner.job, &search).await?;
-        if let Some(mut found) = finder.take() {
-            if found.entry.is_none() {
-                found.refresh(node).await?;
-            }
+        let uncounted = MAX_COUNTED
+            .saturating_sub(usize::try_from(planner.plan.matched).unwrap_or(MAX_COUNTED));
+        let mut matches = finder.take(MAX_STEP_HOOKS.min(uncounted), u64::MAX);
+        refresh(node, matches.iter_mut().filter(|found| found.entry.is_none()).collect()).await?;
+        for found in matches {
             planner.add(found).await?;
         }
     }

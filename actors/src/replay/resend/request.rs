@@ -102,13 +102,13 @@ impl JobDecider<'_> {
             ResendAction::Copy(_) => {
                 self.is_superseded(hook, sink)?.then(|| leave(LeaveReason::Superseded))
             }
-            ResendAction::Replay { from_sink, dead_at_ms, .. } => {
+            ResendAction::Replay { from_sink, row, .. } => {
                 if self.stays_undecided(hook, from_sink, sink).await? {
                     return Ok(Some(leave(LeaveReason::Undecided)));
                 }
                 self.is_superseded(hook, sink)?.then(|| ResendAction::EndSuperseded {
                     from_sink: from_sink.clone(),
-                    dead_at_ms: *dead_at_ms,
+                    row: *row,
                 })
             }
             // The sink of a skip had selected the hook, so leaving it out is a failure.

@@ -1,18 +1,20 @@
-//! Carries out the decisions for one hook, through Dispatch and the Writer.
+//! Carries out the decisions for some hooks, through Dispatch and the Writer. Their dead letters share a write, and their copies
+//! an fsync.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::copy::{CopyError, CopyRequest, CopySender};
 use super::decision::{CopyReason, EVERY_SINK, HookState, LeaveReason, ResendAction, SinkDecision};
 use crate::audit::AuditHandle;
-use crate::bulk::KeepReason;
+use crate::bulk::{Decision, KeepReason};
 use crate::dispatch::{
-    DispatchHandle, ReplayCursor, ReplayOptions, ReplayStep, RetryOptions, RetryStep, RowCursor,
+    DispatchHandle, ReplayOptions, RetryOptions, RetryStep, RowCursor, RowDecisions, RowReplay,
     SinkChoice,
 };
 use crate::model::bulk::Selection;
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
+use crate::model::keys::DeliveryKey;
 use crate::model::replay::SkipReason;
 use crate::queue::ReplayEncoder;
 use crate::replay::ReplayerArgs;
@@ -21,82 +23,88 @@ use crate::replay::commit::{Exclusion, StepBlocked, check_accepting};
 /// The source ids and sink ids whose circuit breakers a resend has closed.
 pub(super) type ClosedBreakers = BTreeSet<(String, String)>;
 
+pub(super) struct DecidedHook<'a> {
+    pub(super) state: HookState<'a>,
+    /// A copy needs it.
+    pub(super) request: Option<&'a Envelope>,
+    /// Once the hook is sent, they have what was done.
+    pub(super) decisions: Vec<SinkDecision>,
+    /// An operator has named the hook, so it runs even if it is interactive, superseded or undecided.
+    pub(super) is_by_hand: bool,
+    /// An operator has named the hook, so it does not wait for its sink's delay.
+    pub(super) ends_delay: bool,
+    pub(super) is_sent: bool,
+}
+
+impl DecidedHook<'_> {
+    /// Whether an ordered sink gets an action of this kind.
+    fn acts_in_lane(&self, is_of_kind: fn(&ResendAction) -> bool) -> bool {
+        self.decisions.iter().any(|SinkDecision { sink, action }| {
+            let lane = || self.state.source.lanes.of_sink(self.state.sink(sink)?.index);
+            action.sends() && is_of_kind(action) && lane().is_some()
+        })
+    }
+
+    /// Records the result of each replay among the decisions. `replayed` is by the sink that gets the rows.
+    fn record_replays(&mut self, replayed: &BTreeMap<String, RowDecisions>) {
+        for SinkDecision { sink, action } in &mut self.decisions {
+            let ResendAction::Replay { row, .. } = action else { continue };
+            *action = match replayed.get(sink).and_then(|decisions| decisions.get(row)) {
+                Some(Decision::Revive) => continue,
+                Some(Decision::Keep(KeepReason::NoSink)) => {
+                    ResendAction::Leave(LeaveReason::Skipped(SkipReason::NoSink))
+                }
+                // A dead letter whose hook is corrupt cannot be replayed, but the archive may have supplied the hook.
+                _ if self.request.is_some() && self.state.is_unreadable_for(sink) => {
+                    ResendAction::Copy(CopyReason::Lost)
+                }
+                _ => ResendAction::Leave(LeaveReason::Skipped(SkipReason::Unreadable)),
+            };
+        }
+    }
+
+    fn copies(&mut self) -> impl Iterator<Item = &mut SinkDecision> {
+        self.decisions.iter_mut().filter(|decision| is_copy(&decision.action))
+    }
+}
+
+const fn is_copy(action: &ResendAction) -> bool {
+    matches!(action, ResendAction::Copy(_))
+}
+
+/// The dead letters that can share one request to Dispatch.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ReplayGroup<'a> {
+    from_sink: &'a str,
+    to_sink: &'a str,
+    is_by_hand: bool,
+}
+
 pub(super) struct ResendSender<'a> {
     pub(super) args: &'a ReplayerArgs,
     /// The trail of a request for one hook. A job has the audit row of its start instead.
     pub(super) audit: Option<&'a AuditHandle>,
     pub(super) replay_id: HookId,
-    /// An operator has named the hook, so it runs even if it is interactive, superseded or undecided.
-    pub(super) is_by_hand: bool,
-    /// An operator has named the hook, so it does not wait for its sink's delay.
-    pub(super) ends_delay: bool,
     /// See [`ResendRules::spares_retries`](super::decision::ResendRules::spares_retries).
     pub(super) spares_retries: bool,
-    pub(super) state: HookState<'a>,
 }
 
 impl ResendSender<'_> {
-    /// Afterwards, `decisions` have what was done. A copy needs `hook`.
+    /// Sends the hooks, which must be distinct. After an error, [`DecidedHook::is_sent`] shows those that are finished.
     pub(super) async fn send(
         &self,
-        decisions: &mut [SinkDecision],
-        hook: Option<&Envelope>,
+        mut hooks: &mut [DecidedHook<'_>],
         closed: &mut ClosedBreakers,
     ) -> Result<(), StepBlocked> {
-        for decision in decisions.iter_mut().filter(|decision| decision.action.sends()) {
-            // Only once: a breaker that opens again shows that the worker is still down.
-            if closed.insert((self.state.source.id.clone(), decision.sink.clone())) {
-                self.close_breaker(&decision.sink).await?;
-            }
-            self.move_row(decision).await?;
-
-            // A dead letter whose hook is damaged cannot be replayed, but the archive may have supplied the hook.
-            if decision.action == ResendAction::Leave(LeaveReason::Skipped(SkipReason::Unreadable))
-                && hook.is_some()
-                && self.state.is_unreadable_for(&decision.sink)
-            {
-                decision.action = ResendAction::Copy(CopyReason::Lost);
-            }
-        }
-
-        for SinkDecision { sink, action } in &*decisions {
-            if let ResendAction::EndSuperseded { from_sink, dead_at_ms } = action {
-                self.replay(*dead_at_ms, from_sink, sink).await?;
-            }
-        }
-
-        // The copies share one commit, so that a crash cannot leave some of them out.
-        let is_copy =
-            |decision: &&mut SinkDecision| matches!(decision.action, ResendAction::Copy(_));
-        let copies: Vec<_> = decisions.iter_mut().filter(is_copy).collect();
-        let Some(hook) = hook.filter(|_| !copies.is_empty()) else { return Ok(()) };
-        let sinks = copies.iter().map(|decision| decision.sink.clone()).collect();
-        let Some(why) = self.copy(hook, SinkChoice::Ids(sinks)).await? else { return Ok(()) };
-        for decision in copies {
-            decision.action = ResendAction::Leave(why);
-        }
-        Ok(())
-    }
-
-    /// Retries or replays the delivery of a decision, if it has one.
-    async fn move_row(&self, decision: &mut SinkDecision) -> Result<(), StepBlocked> {
-        let SinkDecision { sink, action } = decision;
-        // A sink that cannot receive the hook would only get another dead letter.
-        if let ResendAction::Retry(seq) = action
-            && self.retry(*seq, sink).await? == RetryResult::HasDied
-            && self.state.can_receive(sink)
+        while let Some(batch) =
+            hooks.split_off_mut(..batch_length(hooks)).filter(|batch| !batch.is_empty())
         {
-            *action = ResendAction::Replay {
-                from_sink: sink.clone(),
-                dead_at_ms: None,
-                is_repeat: false,
-            };
-        }
-
-        if let ResendAction::Replay { from_sink, dead_at_ms, .. } = action
-            && let Some(reason) = self.replay(*dead_at_ms, from_sink, sink).await?
-        {
-            *action = ResendAction::Leave(LeaveReason::Skipped(reason));
+            for hook in &mut *batch {
+                self.close_breakers(hook, closed).await?;
+                self.retry_waiting(hook).await?;
+            }
+            self.replay_dead(batch).await?;
+            self.commit_copies(batch).await?;
         }
         Ok(())
     }
@@ -106,107 +114,161 @@ impl ResendSender<'_> {
         self.audit.map_or_else(|| dispatch.clone(), |audit| dispatch.on_behalf_of(audit))
     }
 
-    fn selection(&self, sink_id: &str) -> Selection {
-        Selection::of_sink(&self.state.source.id, sink_id)
+    /// Closes each breaker only once: one that opens again shows that the worker is still down.
+    async fn close_breakers(
+        &self,
+        hook: &DecidedHook<'_>,
+        closed: &mut ClosedBreakers,
+    ) -> Result<(), StepBlocked> {
+        let source_id = &hook.state.source.id;
+        for decision in hook.decisions.iter().filter(|decision| decision.action.sends()) {
+            if closed.insert((source_id.clone(), decision.sink.clone())) {
+                // The first chunk of a retry closes the breaker. No hook has the seq 0, so this one moves no row.
+                let sinks = Selection::of_sink(source_id, &decision.sink);
+                let step = RetryStep::new(sinks, RetryOptions { hook: Some(Seq(0)) });
+                self.args.dispatch.retry(step).await.map_err(StepBlocked::by)?;
+            }
+        }
+        Ok(())
     }
 
-    /// The first chunk of a retry closes the breaker. No hook has the seq 0, so this one moves no row.
-    async fn close_breaker(&self, sink: &str) -> Result<(), StepBlocked> {
-        let step = RetryStep::new(self.selection(sink), RetryOptions { hook: Some(Seq(0)) });
-        self.args.dispatch.retry(step).await.map(drop).map_err(StepBlocked::by)
-    }
-
-    async fn retry(&self, seq: Seq, sink: &str) -> Result<RetryResult, StepBlocked> {
+    /// Makes the hook's waiting deliveries due. One that has become a dead letter since the decision is to be replayed instead.
+    async fn retry_waiting(&self, hook: &mut DecidedHook<'_>) -> Result<(), StepBlocked> {
         // A pending delivery is due already, but its first attempt may have failed since the decision.
-        if self.spares_retries && !self.ends_delay {
-            return Ok(RetryResult::IsDue);
+        if self.spares_retries && !hook.ends_delay {
+            return Ok(());
         }
 
-        // Only the empty id selects the row of a sink that is gone.
-        let is_gone = self.state.sink(sink).is_none();
-        let sinks = self.selection(if is_gone { "" } else { sink });
-        let options = RetryOptions { hook: self.ends_delay.then_some(seq) };
-        let cursor = Some(RowCursor::of_hook(seq));
-        let step = RetryStep { cursor, ..RetryStep::new(sinks, options) };
+        for SinkDecision { sink, action } in &mut hook.decisions {
+            let ResendAction::Retry(row) = *action else { continue };
 
-        let chunk = self.dispatch().retry(step).await.map_err(StepBlocked::by)?;
-        let has_died = chunk.counts.kept(KeepReason::Dead) > 0;
-        Ok(if has_died && !is_gone { RetryResult::HasDied } else { RetryResult::IsDue })
+            // Only the empty id selects the row of a sink that is gone.
+            let is_gone = hook.state.sink(sink).is_none();
+            let sinks = Selection::of_sink(&hook.state.source.id, if is_gone { "" } else { sink });
+            let options = RetryOptions { hook: hook.ends_delay.then_some(row.seq) };
+            let cursor = Some(RowCursor::of_hook(row.seq));
+            let step = RetryStep { cursor, ..RetryStep::new(sinks, options) };
+            let chunk = self.dispatch().retry(step).await.map_err(StepBlocked::by)?;
+
+            // A sink that cannot receive the hook would only get another dead letter.
+            if chunk.counts.kept(KeepReason::Dead) > 0 && !is_gone && hook.state.can_receive(sink) {
+                *action = ResendAction::Replay { from_sink: sink.clone(), row, is_repeat: false };
+            }
+        }
+        Ok(())
     }
 
-    /// Makes a dead letter of `from_sink` pending for `to_sink`. Returns the reason if that is impossible.
-    async fn replay(
-        &self,
-        dead_at_ms: Option<u64>,
-        from_sink: &str,
-        to_sink: &str,
-    ) -> Result<Option<SkipReason>, StepBlocked> {
-        let selection = Selection {
-            ids: vec![self.state.entry.id.to_string()],
-            sinks: Vec::from_iter((to_sink != EVERY_SINK).then(|| from_sink.to_owned())),
-            ..Selection::default()
-        };
-        let options = ReplayOptions {
-            to_sink: (to_sink != from_sink).then(|| to_sink.to_owned()),
-            is_one_of_many: !self.is_by_hand,
-            moves_unrouted: true,
-        };
-        let cursor = Some(ReplayCursor::of_job(self.replay_id, dead_at_ms));
-        let mut step = ReplayStep { cursor, ..ReplayStep::new(selection, options) };
+    async fn replay_dead(&self, hooks: &mut [DecidedHook<'_>]) -> Result<(), StepBlocked> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for hook in &*hooks {
+            for SinkDecision { sink, action } in &hook.decisions {
+                if let ResendAction::Replay { from_sink, row, .. }
+                | ResendAction::EndSuperseded { from_sink, row } = action
+                {
+                    let group =
+                        ReplayGroup { from_sink, to_sink: sink, is_by_hand: hook.is_by_hand };
+                    groups.entry(group).or_default().push((hook.state.entry.id, *row));
+                }
+            }
+        }
 
-        let dispatch = self.dispatch();
-        loop {
-            let chunk = dispatch.replay(step.clone()).await.map_err(StepBlocked::by)?;
-            if chunk.counts.revived() > 0 {
-                return Ok(None);
-            }
-            if chunk.next.is_none() {
-                let is_without_sink = chunk.counts.skipped() > 0;
-                return Ok(Some(if is_without_sink {
-                    SkipReason::NoSink
-                } else {
-                    SkipReason::Unreadable
-                }));
-            }
-            step.cursor = chunk.next;
+        let mut replayed = BTreeMap::<_, RowDecisions>::new();
+        for (group, rows) in groups {
+            let request = self.replay_request(&group, &rows);
+            let decisions = self.dispatch().replay_rows(request).await.map_err(StepBlocked::by)?;
+            replayed.entry(group.to_sink.to_owned()).or_default().extend(decisions);
+        }
+        hooks.iter_mut().for_each(|hook| hook.record_replays(&replayed));
+        Ok(())
+    }
+
+    fn replay_request(&self, group: &ReplayGroup<'_>, rows: &[(HookId, DeliveryKey)]) -> RowReplay {
+        let ReplayGroup { from_sink, to_sink, is_by_hand } = *group;
+        RowReplay {
+            replay_id: self.replay_id,
+            rows: rows.iter().map(|(_, row)| *row).collect(),
+            selection: Selection {
+                ids: rows.iter().map(|(id, _)| id.to_string()).collect(),
+                sinks: Vec::from_iter((to_sink != EVERY_SINK).then(|| from_sink.to_owned())),
+                ..Selection::default()
+            },
+            options: ReplayOptions {
+                to_sink: (to_sink != from_sink).then(|| to_sink.to_owned()),
+                is_one_of_many: !is_by_hand,
+                moves_unrouted: true,
+            },
         }
     }
 
-    /// Commits a copy. Returns the reason if the hook is left out.
-    async fn copy(
-        &self,
-        hook: &Envelope,
-        sinks: SinkChoice,
-    ) -> Result<Option<LeaveReason>, StepBlocked> {
-        let Self { args, audit, replay_id, is_by_hand, .. } = *self;
+    /// The copies for all sinks of a hook are one commit, so that a crash cannot leave some of them out.
+    async fn commit_copies(&self, hooks: &mut [DecidedHook<'_>]) -> Result<(), StepBlocked> {
+        let Self { args, audit, replay_id, .. } = *self;
+        let mut requests = Vec::new();
+        for hook in &mut *hooks {
+            let sinks: Vec<_> = hook.copies().map(|decision| decision.sink.clone()).collect();
+            let Some(request) = hook.request.filter(|_| !sinks.is_empty()) else {
+                hook.is_sent = true;
+                continue;
+            };
+            let encoder =
+                ReplayEncoder { replay_id, version: args.version, is_by_hand: hook.is_by_hand };
+            requests.push(CopyRequest {
+                hook: request.clone(),
+                encoder,
+                sinks: Some(SinkChoice::Ids(sinks)),
+            });
+        }
+        if requests.is_empty() {
+            return Ok(());
+        }
+
         check_accepting(args)?;
-
-        let encoder = ReplayEncoder { replay_id, version: args.version, is_by_hand };
-        let request = CopyRequest { hook: hook.clone(), encoder, sinks: Some(sinks) };
-        let Err(error) = CopySender::of_replayer(args, audit).send(request).await else {
-            return Ok(None);
+        let results = match CopySender::of_replayer(args, audit).send_all(requests).await {
+            Ok(results) => results,
+            Err(error) => return leave_reason(error).map(drop),
         };
 
-        match error {
-            CopyError::Excluded(Exclusion::Skipped(reason)) => {
-                Ok(Some(LeaveReason::Skipped(reason)))
+        // The copies after a failed one may be committed, and must not be sent again.
+        let mut first_error = Ok(());
+        for (hook, result) in hooks.iter_mut().filter(|hook| !hook.is_sent).zip(results) {
+            match result.err().map(leave_reason).transpose() {
+                Ok(None) => {}
+                Ok(Some(why)) => {
+                    hook.copies().for_each(|decision| decision.action = ResendAction::Leave(why))
+                }
+                Err(blocked) => {
+                    first_error = first_error.and(Err(blocked));
+                    continue;
+                }
             }
-            CopyError::Excluded(Exclusion::Interactive) => Ok(Some(LeaveReason::Interactive)),
-            CopyError::Excluded(Exclusion::SourceUnreadable(id)) => {
-                Err(StepBlocked::by_source(&id))
-            }
-            CopyError::NotEncoded => Err(StepBlocked::by("a background task failed")),
-            CopyError::NotAudited => {
-                Err(StepBlocked::by("the audit trail cannot be written; no copy was queued"))
-            }
-            CopyError::NotConfirmed => Err(StepBlocked::by("the store did not confirm the commit")),
+            hook.is_sent = true;
         }
+        first_error
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RetryResult {
-    IsDue,
-    /// Its last attempt has made it a dead letter since the decision.
-    HasDied,
+/// Returns the number of first hooks that can be sent together. A batch commits its copies last, so at an ordered sink it must
+/// end before a delivery that has to follow a copy.
+fn batch_length(hooks: &[DecidedHook<'_>]) -> usize {
+    let mut has_copy = false;
+    let overtakes_copy = |hook: &DecidedHook<'_>| {
+        let overtakes = has_copy && hook.acts_in_lane(|action| !is_copy(action));
+        has_copy |= hook.acts_in_lane(is_copy);
+        overtakes
+    };
+    hooks.iter().position(overtakes_copy).unwrap_or(hooks.len())
+}
+
+/// Returns the reason that a hook is left out, or an error if a later attempt may send it.
+fn leave_reason(error: CopyError) -> Result<LeaveReason, StepBlocked> {
+    match error {
+        CopyError::Excluded(Exclusion::Skipped(reason)) => Ok(LeaveReason::Skipped(reason)),
+        CopyError::Excluded(Exclusion::Interactive) => Ok(LeaveReason::Interactive),
+        CopyError::Excluded(Exclusion::SourceUnreadable(id)) => Err(StepBlocked::by_source(&id)),
+        CopyError::NotEncoded => Err(StepBlocked::by("a background task failed")),
+        CopyError::NotAudited => {
+            Err(StepBlocked::by("the audit trail cannot be written; no copy was queued"))
+        }
+        CopyError::NotConfirmed => Err(StepBlocked::by("the store did not confirm the commit")),
+    }
 }

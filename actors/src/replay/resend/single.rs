@@ -6,7 +6,7 @@ use tracing::warn;
 
 use super::decision::{HookState, LeaveReason, ResendAction, ResendRules, SinkDecision};
 use super::request::HookRequest;
-use super::sender::{ClosedBreakers, ResendSender};
+use super::sender::{ClosedBreakers, DecidedHook, ResendSender};
 use super::skipped::settle_skips;
 use crate::archive::FoundHook;
 use crate::audit::AuditHandle;
@@ -168,16 +168,18 @@ pub(in crate::replay) async fn resend_hook(
     rules.check_request(&mut decisions, state, HookRequest::Read(hook), true);
 
     if !options.is_dry_run {
-        let sender = ResendSender {
-            args,
-            audit,
-            replay_id: rules.replay_id,
+        let sender =
+            ResendSender { args, audit, replay_id: rules.replay_id, spares_retries: false };
+        let mut decided = DecidedHook {
+            state,
+            request: Some(hook),
+            decisions,
             is_by_hand: true,
             ends_delay: true,
-            spares_retries: false,
-            state,
+            is_sent: false,
         };
-        sender.send(&mut decisions, Some(hook), &mut ClosedBreakers::new()).await?;
+        sender.send(std::slice::from_mut(&mut decided), &mut ClosedBreakers::new()).await?;
+        decisions = decided.decisions;
 
         // The hook is on its way, so an error would make the caller send it twice.
         if let Err(error) = settle_skips(&args.store, state, &decisions, false).await {

@@ -8,7 +8,8 @@ use serde_json::{Value, from_value, json};
 use super::{CopyReason, HookState, LeaveReason, ResendAction, ResendRules};
 use crate::dispatch::Pauses;
 use crate::history::{HistoryQuery, Outcome};
-use crate::model::ids::HookId;
+use crate::model::ids::{HookId, Seq};
+use crate::model::keys::DeliveryKey;
 use crate::model::replay::SkipReason;
 use crate::ports::{self, Delivery, Sink};
 use crate::sources::Source;
@@ -58,12 +59,14 @@ fn rules() -> ResendRules {
     }
 }
 
+const ROW: DeliveryKey = DeliveryKey { seq: Seq(1), sink: 0 };
+
 fn ended(sink: &str, outcome: &str, at_ms: u64) -> Value {
     json!({"sink": sink, "seq": 1, "outcome": outcome, "ended_at": at_ms, "attempts": []})
 }
 
 fn replay(from_sink: &str, is_repeat: bool) -> ResendAction {
-    ResendAction::Replay { from_sink: from_sink.to_owned(), dead_at_ms: Some(5), is_repeat }
+    ResendAction::Replay { from_sink: from_sink.to_owned(), row: ROW, is_repeat }
 }
 
 /// Returns the actions for the sinks `worker` and `audit`.

@@ -10,9 +10,11 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
 
 use super::descriptor::{Parse, Timestamp, TimestampFormat, TimestampSource};
@@ -65,6 +67,8 @@ pub struct Resigner {
     /// The limit on the decompressed body of a hook that has not been verified yet.
     max_body_bytes: usize,
     keeps_header_case: bool,
+    /// The same for every hook, and built for the first.
+    shown_settings: OnceLock<ShownSettings>,
 }
 
 /// The keys of a `verify` block that [`Instructions`] have apart. Exported files contain that form.
@@ -82,12 +86,21 @@ const REMOTE_KEYS: [&str; 9] = [
 
 /// The inputs that `ankusa listen` needs to sign a verified hook with its own secret. They contain no secret.
 #[derive(Serialize, Deserialize)]
-struct Instructions {
+struct Instructions<'a> {
     /// The `verify` block without its [`REMOTE_KEYS`].
-    verify: Map<String, Value>,
-    remote: Map<String, Value>,
+    #[serde(borrow)]
+    verify: &'a RawValue,
+    #[serde(borrow)]
+    remote: &'a RawValue,
     /// The first value of each header that the scheme reads, in hex.
     headers: BTreeMap<String, String>,
+}
+
+/// The members `verify` and `remote` of [`Instructions`].
+#[derive(Debug)]
+struct ShownSettings {
+    verify: Box<RawValue>,
+    remote: Box<RawValue>,
 }
 
 impl Resigner {
@@ -115,6 +128,7 @@ impl Resigner {
             passed,
             max_body_bytes: MAX_BODY_BYTES,
             keeps_header_case: false,
+            shown_settings: OnceLock::new(),
         })
     }
 
@@ -434,25 +448,26 @@ impl Resigner {
 
     /// Returns the input of [`Self::from_instructions`]. It is `null` for a hook that must not be signed.
     pub fn instructions(&self, hook: &Envelope, forwarded: &[(Bytes, Bytes)]) -> String {
-        let instructions = match self.check_signable(hook) {
-            Ok(()) => Some(self.instructions_for(hook, forwarded)),
-            Err(_) => None,
-        };
-        serde_json::to_string(&instructions).unwrap_or_default()
+        serde_json::to_string(&self.instructions_for(hook, forwarded)).unwrap_or_default()
     }
 
-    fn instructions_for(&self, hook: &Envelope, forwarded: &[(Bytes, Bytes)]) -> Instructions {
-        let has_secret = self.verify.secret.is_some();
-        let verify = VerifySpec {
-            // An empty secret marks the place of the worker's own.
-            secret: has_secret.then(|| "".into()),
-            // It may contain a password, and the worker's URL replaces it.
-            url: self.verify.url.as_ref().map(|_| "http://worker".to_owned()),
-            ..self.verify.clone()
-        };
-        let mut verify: Map<_, _> = serde_json::from_value(json!(verify)).unwrap_or_default();
-        let remote = REMOTE_KEYS.iter().filter_map(|key| verify.shift_remove_entry(*key));
-        let remote = remote.filter(|_| has_secret).collect();
+    /// Like [`Self::instructions`], for a reader that already has the headers for which `is_known` holds.
+    pub fn instructions_without(
+        &self,
+        hook: &Envelope,
+        is_known: impl Fn(&str) -> bool,
+    ) -> Option<Box<RawValue>> {
+        let mut instructions = self.instructions_for(hook, &[])?;
+        instructions.headers.retain(|name, _| !is_known(name));
+        to_raw_value(&instructions).ok()
+    }
+
+    fn instructions_for(
+        &self,
+        hook: &Envelope,
+        forwarded: &[(Bytes, Bytes)],
+    ) -> Option<Instructions<'_>> {
+        self.check_signable(hook).ok()?;
 
         let of_body = ["content-type", "content-encoding"].into_iter();
         let of_body = of_body.filter_map(|name| Some((name, hook.header(name)?.clone())));
@@ -463,7 +478,26 @@ impl Resigner {
             }
         }
 
-        Instructions { verify, remote, headers }
+        let ShownSettings { verify, remote } =
+            self.shown_settings.get_or_init(|| self.settings_without_secrets());
+        Some(Instructions { verify, remote, headers })
+    }
+
+    fn settings_without_secrets(&self) -> ShownSettings {
+        let has_secret = self.verify.secret.is_some();
+        let verify = VerifySpec {
+            // An empty secret marks the place of the worker's own.
+            secret: has_secret.then(|| "".into()),
+            // It may contain a password, and the worker's URL replaces it.
+            url: self.verify.url.as_ref().map(|_| "http://worker".to_owned()),
+            ..self.verify.clone()
+        };
+        let mut verify: Map<_, _> = serde_json::from_value(json!(verify)).unwrap_or_default();
+        let remote = REMOTE_KEYS.iter().filter_map(|key| verify.shift_remove_entry(*key));
+        let remote: Map<_, _> = remote.filter(|_| has_secret).collect();
+
+        let encode = |members| to_raw_value::<Map<_, _>>(members).unwrap_or_default();
+        ShownSettings { verify: encode(&verify), remote: encode(&remote) }
     }
 
     /// Returns the part of a header's value that a consumer may see, or `None` if the header is omitted.
@@ -505,8 +539,12 @@ impl Resigner {
     ) -> Result<Option<Self>, String> {
         let unknown = |error: &dyn std::error::Error| format!("unknown signature scheme: {error}");
         let parsed = serde_json::from_str(text).map_err(|error| unknown(&error))?;
-        let Some(Instructions { mut verify, remote, headers }) = parsed else { return Ok(None) };
-        verify.extend(remote);
+        let Some(Instructions { verify, remote, headers }) = parsed else { return Ok(None) };
+        let members = |json: &RawValue| {
+            serde_json::from_str::<Map<_, _>>(json.get()).map_err(|error| unknown(&error))
+        };
+        let mut verify = members(verify)?;
+        verify.extend(members(remote)?);
 
         let mut verify =
             VerifySpec::deserialize(Value::Object(verify)).map_err(|error| unknown(&error))?;
