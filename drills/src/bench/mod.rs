@@ -22,6 +22,7 @@ mod ingest;
 mod machine;
 mod meanwhile;
 mod node;
+mod operations;
 pub mod peers;
 mod process;
 mod protocol;
@@ -52,7 +53,7 @@ pub struct Bench {
 }
 
 /// All benchmarks.
-pub const BENCHES: [Bench; 23] = [
+pub const BENCHES: [Bench; 24] = [
     Bench {
         name: "archive",
         what: "draining a backlog to the local disk compared with cp and fsync, its memory use, and fetching a hook by id from a large catalogue and a large store",
@@ -132,6 +133,11 @@ pub const BENCHES: [Bench; 23] = [
         name: "ingest",
         what: "acking hooks compared with bare HTTP, a bare store and a bare fsync: CPU per hook, throughput, latency and fsyncs",
         run: ingest::run,
+    },
+    Bench {
+        name: "operations",
+        what: "the commands for many hooks, each compared with a floor: resend, export, searches by outcome, text and key, and ordered delivery",
+        run: operations::run,
     },
     Bench {
         name: peers::NAME,
