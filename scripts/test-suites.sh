@@ -22,7 +22,7 @@ first_node_tests=(archive:: backup:: dedupe_http:: ingest_http:: kill:: restart:
 # Parts of the names of the actors' tests that simulate many hours or many rows, and take long without optimization.
 # Only `all` runs them.
 long_actor_tests=(archive::growth archive::retention backup::fallback catch_up:: dispatch::backlogs dispatch::chaos
-  dispatch::fairness dispatch::handlers dispatch::overload model_based::)
+  dispatch::fairness dispatch::handlers dispatch::overload large_resends::a_job_with_more model_based::)
 
 # Parts of the names of the simulations that repeat a failure which a search once found, and the short ones of replies and
 # of `latest`.

@@ -214,6 +214,22 @@ async fn held_hooks_are_listed_and_purged_over_the_admin_port_and_by_ctl() {
     assert_eq!(node.ctl(&["quarantine", "list"]).await.out, "no entries\n");
 }
 
+#[tokio::test]
+async fn ctl_finds_a_quarantined_hook_past_the_limit_of_one_request() {
+    let node = node(json!({"http": {"max_body_bytes": 8_000_000}})).await;
+    node.ask(&forged("/webhooks/acme/pen", b"x")).await.unwrap();
+    let oldest = held(&node).await[0]["id"].as_str().unwrap().to_owned();
+    for _ in 0..10 {
+        node.ask(&forged("/webhooks/acme/pen", &vec![b'x'; 7_500_000])).await.unwrap();
+    }
+
+    let first_page = node.admin(&format!("/v1/quarantine?key={oldest}")).await.value();
+    assert!(first_page["stopped_at"].is_u64(), "{first_page}");
+    let found = node.ctl(&["--json", "quarantine", "list", "--key", &oldest]).await;
+    assert_eq!((found.code, found.err.as_str()), (Some(0), ""));
+    assert_eq!(found.value()["entries"][0]["id"], oldest);
+}
+
 /// Sends a request to a tenant's rate limit endpoint.
 async fn limit_of(node: &TestNode, method: &str, tenant: &str, body: &str) -> Answer {
     let target = format!("/v1/tenants/{tenant}/rate-limit");

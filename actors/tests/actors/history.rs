@@ -1,5 +1,6 @@
 //! History: what it records, what it finds and when it forgets. On virtual time.
 
+mod large_resends;
 mod resends;
 mod search_jobs;
 mod traffic;

@@ -168,6 +168,16 @@ fn json_strings(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 #[cfg(test)]
 #[test]
+fn every_character_is_folded_alone() {
+    let text = "A\u{dc}B\u{3a3} \u{3a3}\u{130}C";
+    assert_eq!(
+        folded(text.as_bytes()),
+        text.chars().flat_map(char::to_lowercase).collect::<String>().as_bytes()
+    );
+}
+
+#[cfg(test)]
+#[test]
 fn escaped_text_is_found_in_nested_json_and_after_an_invalid_string() {
     let body = br#"{"a\"b": ["\ud800", "M\u00fcller", 1, "{\"id\":\"gid:\\/\\/1\"}"], "cut"#;
     let has = |text: &str| any_decoding(body, MAX_JSON_LEVELS, &|part| part == text.as_bytes());

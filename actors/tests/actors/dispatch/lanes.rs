@@ -225,6 +225,24 @@ async fn more_lanes_than_a_page_holds_are_all_served() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lanes_share_their_writes_while_other_lanes_wait_for_the_sink() {
+    let mut world = by_json();
+    world.dispatch.concurrency = 1;
+    let node = world.start().await;
+    world.probe().script.slow(Duration::from_millis(1));
+    let lanes: Vec<String> = (0..100).map(|lane| format!("{lane}")).collect();
+    let lanes: Vec<&str> = lanes.iter().map(String::as_str).collect();
+
+    let applies = world.disk.counts().applies;
+    world.send_all(&node, &bodies(&lanes, 4)).await;
+    rest().await;
+    assert_eq!(world.probe().asked().len(), 400);
+    assert!(world.disk.counts().applies - applies < 200, "{:?}", world.disk.counts());
+    is_empty(&world);
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn hooks_that_have_no_value_to_go_by_are_in_one_lane() {
     let world = by_json();
     let node = world.start().await;
