@@ -62,7 +62,8 @@ pub struct HttpSink {
     /// Path and query, or the absolute URL for a proxy.
     target: Uri,
     host: HeaderValue,
-    keeps_host: bool,
+    /// Set with `keep_host`.
+    host_keeper: Option<public_host::HostKeeper>,
     is_tls: bool,
     /// `host:port`, for failure reasons. The full URL may contain details that must not appear in a dead letter.
     authority: String,
@@ -150,7 +151,7 @@ impl HttpSink {
             method,
             target,
             host,
-            keeps_host: spec.keep_host,
+            host_keeper: spec.keep_host.then(Default::default),
             is_tls: url.scheme() == "https",
             authority: urls::authority(&url),
             headers,
@@ -194,8 +195,8 @@ impl HttpSink {
         if agent.is_empty() {
             agent.clone_from(&AGENT);
         }
-        if self.keeps_host {
-            public_host::add_headers(&delivery.envelope, &mut headers);
+        if let Some(keeper) = &self.host_keeper {
+            keeper.add_headers(&delivery.envelope, &mut headers);
         }
         headers.entry(HOST).or_insert_with(|| self.host.clone());
         if let Route::Forward(proxy) = &self.route {

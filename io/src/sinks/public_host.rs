@@ -1,5 +1,7 @@
 //! An HTTP sink's `keep_host`: the worker gets the host and the scheme of the URL that the provider has called.
 
+use std::sync::OnceLock;
+
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::failure_cause::RequestPart;
 use ankusa_actors::model::forward::SCHEME_HEADER;
@@ -20,13 +22,33 @@ pub(super) fn first_value(header: &[u8]) -> Option<&str> {
     (!first.is_empty()).then_some(first)
 }
 
-/// Adds both headers to a request, unless the sink has set them.
-pub(super) fn add_headers(hook: &Envelope, headers: &mut HeaderMap) {
-    for (name, value) in [("host", host_of(hook)), (SCHEME_HEADER, scheme_of(hook))] {
-        if let Some(Ok(value)) = value.map(str::as_bytes).map(HeaderValue::from_bytes) {
-            headers.entry(name).or_insert(value);
+/// Adds the headers of `keep_host` to the requests of one sink.
+#[derive(Default)]
+pub(super) struct HostKeeper {
+    /// The `Host` of the first hook, and the value that was sent for it. Nearly all hooks have the same one, and parsing is slow.
+    first_host: OnceLock<(Option<Vec<u8>>, Option<HeaderValue>)>,
+}
+
+impl HostKeeper {
+    /// Adds both headers to a request, unless the sink has set them.
+    pub(super) fn add_headers(&self, hook: &Envelope, headers: &mut HeaderMap) {
+        for (name, value) in [("host", self.host(hook)), (SCHEME_HEADER, scheme_of(hook).and_then(value_of))] {
+            if let Some(value) = value {
+                headers.entry(name).or_insert(value);
+            }
         }
     }
+
+    fn host(&self, hook: &Envelope) -> Option<HeaderValue> {
+        let received = hook.header("host").map(|host| &**host);
+        let parsed = || host_of(hook).and_then(value_of);
+        let (first, sent) = self.first_host.get_or_init(|| (received.map(<[u8]>::to_vec), parsed()));
+        if first.as_deref() == received { sent.clone() } else { parsed() }
+    }
+}
+
+fn value_of(text: &str) -> Option<HeaderValue> {
+    HeaderValue::from_bytes(text.as_bytes()).ok()
 }
 
 /// Returns the header that would have avoided a redirect to the same path with another scheme or host.
