@@ -32,7 +32,9 @@ pub(super) struct HostKeeper {
 impl HostKeeper {
     /// Adds both headers to a request, unless the sink has set them.
     pub(super) fn add_headers(&self, hook: &Envelope, headers: &mut HeaderMap) {
-        for (name, value) in [("host", self.host(hook)), (SCHEME_HEADER, scheme_of(hook).and_then(value_of))] {
+        for (name, value) in
+            [("host", self.host(hook)), (SCHEME_HEADER, scheme_of(hook).and_then(value_of))]
+        {
             if let Some(value) = value {
                 headers.entry(name).or_insert(value);
             }
@@ -42,7 +44,8 @@ impl HostKeeper {
     fn host(&self, hook: &Envelope) -> Option<HeaderValue> {
         let received = hook.header("host").map(|host| &**host);
         let parsed = || host_of(hook).and_then(value_of);
-        let (first, sent) = self.first_host.get_or_init(|| (received.map(<[u8]>::to_vec), parsed()));
+        let (first, sent) =
+            self.first_host.get_or_init(|| (received.map(<[u8]>::to_vec), parsed()));
         if first.as_deref() == received { sent.clone() } else { parsed() }
     }
 }

@@ -56,11 +56,6 @@ impl ExportArgs {
 /// A page whose hooks are only copied.
 type LinePage<'a> = ReceivedPage<&'a RawValue, ExportReport>;
 
-#[derive(Deserialize)]
-struct Identified {
-    id: HookId,
-}
-
 /// The reason that the export of a node ended early.
 enum ExportFailure {
     Node(CtlError),
@@ -222,7 +217,7 @@ impl ExportState {
 
     /// Outputs the hooks that have not occurred before.
     fn write(&mut self, hooks: &[&RawValue]) -> Result<(), ExportFailure> {
-        let mut lines = String::new();
+        let mut lines = String::with_capacity(hooks.iter().map(|hook| hook.get().len() + 1).sum());
         for hook in hooks {
             let is_new = match id_bits(hook) {
                 Some(bits) => self.written.insert(bits),
@@ -245,6 +240,8 @@ impl ExportState {
 
 /// Returns a hook's id as a number, which takes less memory than its text.
 fn id_bits(hook: &RawValue) -> Option<u128> {
-    let Identified { id } = serde_json::from_str(hook.get()).ok()?;
+    // It is the first member, so the rest of the line need not be parsed again.
+    let mut members = serde_json::Deserializer::from_str(hook.get().strip_prefix(r#"{"id":"#)?);
+    let id = HookId::deserialize(&mut members).ok()?;
     u128::from_str_radix(&id.as_str().replace('-', ""), 16).ok()
 }

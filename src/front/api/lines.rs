@@ -4,7 +4,10 @@
 mod redact;
 
 use std::collections::{BTreeSet, HashMap};
+use std::iter::once;
+use std::panic::resume_unwind;
 use std::sync::Arc;
+use std::thread;
 
 use ankusa_actors::admin::{HookView, Masking};
 use ankusa_actors::api::ApiError;
@@ -20,6 +23,7 @@ use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::sources::SourceSet;
 use axum::http::HeaderMap;
+use serde_json::value::RawValue;
 
 use super::router::Api;
 use super::sources::spec_of;
@@ -27,6 +31,10 @@ use crate::config::Config;
 
 /// The scope with which a caller may see the secrets of a hook.
 pub(super) const CREDENTIALS_SCOPE: &str = "credentials:read";
+
+/// The most threads that encode one page, and the fewest hooks for which another one starts.
+const THREADS: usize = 4;
+const MIN_HOOKS_PER_THREAD: usize = 512;
 
 pub(super) fn requested_masking(
     api: &Api,
@@ -85,8 +93,14 @@ pub(super) struct LineWriter {
     as_provider: bool,
     config: Arc<Config>,
     sources: Arc<SourceSet>,
+}
+
+/// A part of a page.
+#[derive(Default)]
+struct EncodedLines {
+    lines: Vec<Box<RawValue>>,
     /// The sources of the hooks so far. `None` represents one that no longer exists.
-    found: HashMap<String, Option<LineSource>>,
+    sources: HashMap<String, Option<LineSource>>,
     /// The credentials that could not be removed.
     warnings: BTreeSet<String>,
 }
@@ -109,23 +123,51 @@ impl LineWriter {
             as_provider: export.as_provider,
             config: api.sources.config.now(),
             sources: api.admin.sources.table().now(),
-            found: HashMap::new(),
-            warnings: BTreeSet::new(),
         })
     }
 
-    /// CPU-bound.
-    pub(super) fn page(
-        mut self,
-        mut page: PayloadPage,
-        follow: Option<FollowReport>,
-    ) -> ExportPage {
-        let hooks = page.hooks.drain(..).map(|(entry, hook)| self.line(entry, &hook)).collect();
-        page.warnings.extend(self.warnings);
+    /// CPU-bound. Several threads share a large page.
+    pub(super) fn page(&self, mut page: PayloadPage, follow: Option<FollowReport>) -> ExportPage {
+        let part_length = page.hooks.len().div_ceil(THREADS).max(MIN_HOOKS_PER_THREAD);
+        let mut hooks = Vec::with_capacity(page.hooks.len());
+        let mut warnings = BTreeSet::new();
+        thread::scope(|scope| {
+            let mut other_parts = Vec::new();
+            while page.hooks.len() > part_length {
+                let part = page.hooks.split_off(page.hooks.len() - part_length);
+                other_parts.push(scope.spawn(|| self.encode(part)));
+            }
+
+            let first = self.encode(std::mem::take(&mut page.hooks));
+            let others = other_parts
+                .into_iter()
+                .rev()
+                .map(|part| part.join().unwrap_or_else(|panic| resume_unwind(panic)));
+            for part in once(first).chain(others) {
+                hooks.extend(part.lines);
+                warnings.extend(part.warnings);
+            }
+        });
+
+        page.warnings.extend(warnings);
         ExportPage { hooks, report: ExportReport { follow, ..ExportReport::of(page) } }
     }
 
-    fn line(&mut self, entry: HistoryEntry, hook: &Envelope) -> ExportedHook {
+    fn encode(&self, hooks: Vec<(HistoryEntry, Envelope)>) -> EncodedLines {
+        let mut encoded = EncodedLines::default();
+        for (entry, hook) in hooks {
+            let line = self.line(entry, &hook, &mut encoded);
+            encoded.lines.push(line.to_json());
+        }
+        encoded
+    }
+
+    fn line(
+        &self,
+        entry: HistoryEntry,
+        hook: &Envelope,
+        encoded: &mut EncodedLines,
+    ) -> ExportedHook {
         let secrets = self.sources.secrets_of(&hook.source_id);
         let mut line = HookView::new(hook, secrets, self.masking).exported(entry);
         if !self.as_provider && !self.redacts {
@@ -133,10 +175,11 @@ impl LineWriter {
         }
 
         let find = || LineSource::find(&self.config, &self.sources, &hook.source_id);
-        let source = self.found.entry(hook.source_id.clone()).or_insert_with(find).as_ref();
+        let source = encoded.sources.entry(hook.source_id.clone()).or_insert_with(find).as_ref();
         if self.redacts {
             redact::remove_credentials(&mut line, hook, source, secrets);
-            self.warnings
+            encoded
+                .warnings
                 .extend(source.and_then(|source| redact::warning(source, secrets, hook, &line)));
         }
         if self.as_provider {

@@ -171,7 +171,7 @@ impl HttpSink {
         }
 
         // A minimal handler behind Caddy can send the same response, so the hook is not retried.
-        if self.keeps_host
+        if self.host_keeper.is_some()
             && is_without_site(head)
             && !self.headers.overrides_host()
             && build().headers().get(HOST) != Some(&self.host)
@@ -191,7 +191,7 @@ impl HttpSink {
 
         // An existing handler may insist on its public URL, and that URL leads to the node.
         if head.status.is_redirection()
-            && (self.as_provider.is_some() || self.keeps_host)
+            && (self.as_provider.is_some() || self.host_keeper.is_some())
             && let Some(part) = lacked_for_redirect(&build(), self.is_tls, head)
         {
             result
