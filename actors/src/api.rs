@@ -21,6 +21,7 @@ pub mod deliveries;
 pub mod destinations;
 pub mod documents;
 pub mod erases;
+pub mod export_lines;
 pub mod history;
 pub mod history_traffic;
 pub mod hooks;

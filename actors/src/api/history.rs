@@ -5,7 +5,6 @@ use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::value::{RawValue, to_raw_value};
 
 use super::ErrorCode::{HistoryDisabled, StoreUnavailable, TooManyScans};
 use super::hooks::{AsProvider, HookHeader};
@@ -272,8 +271,7 @@ pub struct HistoryReport {
 /// One page of an export. It can be short or empty, and still have a `next_cursor`.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ExportPage {
-    #[schemars(with = "Vec<ExportedHook>")]
-    pub hooks: Vec<Box<RawValue>>,
+    pub hooks: Vec<ExportedHook>,
     #[serde(flatten)]
     pub report: ExportReport,
 }
@@ -353,14 +351,6 @@ pub struct ExportedHook {
     pub masked: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub as_provider: Option<AsProvider>,
-}
-
-impl ExportedHook {
-    /// Encodes it in this package, which is optimized for speed. `id` is the first member.
-    pub fn to_json(&self) -> Box<RawValue> {
-        // Every key is text, so this cannot fail.
-        to_raw_value(self).unwrap_or_default()
-    }
 }
 
 #[derive(Debug, Serialize, JsonSchema)]

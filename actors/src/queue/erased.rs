@@ -1,6 +1,6 @@
 //! Reads which hooks are erased, by their ids or with their tenants. An undecodable tombstone erases every hook of its tenant, until an erase replaces it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::warn;
 
@@ -71,9 +71,32 @@ pub(crate) async fn received_through(
 }
 
 pub(crate) fn is_erased(store: &StoreHandle, hook: &Envelope) -> Result<bool, KvError> {
-    let through_ms = erased_through(store, hook.tenant())?;
-    let is_with_tenant = through_ms.is_some_and(|through_ms| hook.received_at_ms <= through_ms);
-    Ok(is_with_tenant || is_id_erased(store, hook.id)?)
+    EraseChecker::new(store)?.is_erased(hook)
+}
+
+/// Like [`is_erased`] for one batch of hooks. It reads each tenant's erase once, and so misses the erases that begin meanwhile.
+pub(crate) struct EraseChecker<'a> {
+    store: &'a StoreHandle,
+    last: LastErased,
+    through_ms: BTreeMap<String, Option<u64>>,
+}
+
+impl<'a> EraseChecker<'a> {
+    pub(crate) fn new(store: &'a StoreHandle) -> Result<Self, KvError> {
+        Ok(Self { store, last: last_erased(store)?, through_ms: BTreeMap::new() })
+    }
+
+    pub(crate) fn is_erased(&mut self, hook: &Envelope) -> Result<bool, KvError> {
+        let tenant = hook.tenant();
+        if !self.through_ms.contains_key(tenant) {
+            self.through_ms.insert(tenant.to_owned(), erased_through(self.store, tenant)?);
+        }
+
+        let is_with_tenant =
+            self.through_ms[tenant].is_some_and(|through_ms| hook.received_at_ms <= through_ms);
+        let may_be_erased = self.last.key_to_look_up(hook.id).is_some();
+        Ok(is_with_tenant || (may_be_erased && is_id_erased(self.store, hook.id)?))
+    }
 }
 
 pub(crate) fn is_id_erased(store: &StoreHandle, id: HookId) -> Result<bool, KvError> {

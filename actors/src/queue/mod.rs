@@ -36,9 +36,9 @@ pub(crate) use batcher::SubmitOptions;
 pub use batcher::{BatcherHandle, NewHook};
 pub use config::{BatcherConfig, DedupeConfig, TenantsConfig};
 pub(crate) use erased::{
-    closed_through, erased_in, erased_through, is_erased, is_id_erased, is_id_erased_at,
-    last_erased, markers_in, read_all as read_erased, read_erase_jobs, read_markers,
-    received_through,
+    EraseChecker, closed_through, erased_in, erased_through, is_erased, is_id_erased,
+    is_id_erased_at, last_erased, markers_in, read_all as read_erased, read_erase_jobs,
+    read_markers, received_through,
 };
 pub(crate) use feed::{ENTRY_BYTES, HookFeed, HookReceiver, MAX_COPIED_BYTES, SyncedHook};
 pub(crate) use joined::{Joined, JoinedLanes};

@@ -7,13 +7,13 @@ use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 use std::time::Instant;
 
+use ankusa_actors::api::export_lines::LinePage;
 use ankusa_actors::api::history::{ExportHooks, ExportQuery, ExportReport, HookCriteria};
 use ankusa_actors::history::CoveredNodes;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::input::format_instant;
 use clap::Args;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use self::follow::PastHooks;
 use super::super::output::Stdout;
@@ -21,7 +21,7 @@ use super::super::print_error;
 use super::client::NodeClient;
 use super::error::{ClientError, CtlError};
 use super::gaps::UndecidedHooks;
-use super::scan::{ReceivedPage, ScanProgress, must_respond, request_page};
+use super::scan::{ScanProgress, must_respond, request_page};
 use super::search::HookSelection;
 use super::{gaps, other_nodes};
 
@@ -52,9 +52,6 @@ impl ExportArgs {
         })
     }
 }
-
-/// A page whose hooks are only copied.
-type LinePage<'a> = ReceivedPage<&'a RawValue, ExportReport>;
 
 /// The reason that the export of a node ended early.
 enum ExportFailure {
@@ -176,8 +173,7 @@ impl ExportState {
             let progress =
                 ScanProgress { began, found: self.written.len(), cursor: query.cursor.as_deref() };
             let body = request_page::<ExportHooks>(node, &query, progress).await?;
-            let LinePage { hooks, report } =
-                serde_json::from_slice(&body).map_err(ClientError::from)?;
+            let LinePage { hooks, report } = LinePage::parse(&body).map_err(ClientError::from)?;
 
             self.write(&hooks)?;
             self.report_problems(&report, prefix);
@@ -216,9 +212,9 @@ impl ExportState {
     }
 
     /// Outputs the hooks that have not occurred before.
-    fn write(&mut self, hooks: &[&RawValue]) -> Result<(), ExportFailure> {
-        let mut lines = String::with_capacity(hooks.iter().map(|hook| hook.get().len() + 1).sum());
-        for hook in hooks {
+    fn write(&mut self, hooks: &[&str]) -> Result<(), ExportFailure> {
+        let mut lines = String::with_capacity(hooks.iter().map(|hook| hook.len() + 1).sum());
+        for &hook in hooks {
             let is_new = match id_bits(hook) {
                 Some(bits) => self.written.insert(bits),
                 None => true,
@@ -227,7 +223,7 @@ impl ExportState {
                 continue;
             }
             match &mut self.output {
-                ExportOutput::Stdout => lines.extend([hook.get(), "\n"]),
+                ExportOutput::Stdout => lines.extend([hook, "\n"]),
                 ExportOutput::Nowhere => {}
                 ExportOutput::Past(past) => past.add(hook)?,
             }
@@ -239,9 +235,9 @@ impl ExportState {
 }
 
 /// Returns a hook's id as a number, which takes less memory than its text.
-fn id_bits(hook: &RawValue) -> Option<u128> {
+fn id_bits(hook: &str) -> Option<u128> {
     // It is the first member, so the rest of the line need not be parsed again.
-    let mut members = serde_json::Deserializer::from_str(hook.get().strip_prefix(r#"{"id":"#)?);
+    let mut members = serde_json::Deserializer::from_str(hook.strip_prefix(r#"{"id":"#)?);
     let id = HookId::deserialize(&mut members).ok()?;
     u128::from_str_radix(&id.as_str().replace('-', ""), 16).ok()
 }

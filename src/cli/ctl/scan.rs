@@ -23,7 +23,7 @@ const BUSY_ATTEMPTS: u32 = 30;
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A `HistoryPage` or an `ExportPage` whose hooks keep their JSON, so that they are printed as the node has sent them.
+/// A `HistoryPage` whose hooks keep their JSON, so that they are printed as the node has sent them.
 #[derive(Deserialize)]
 pub(super) struct ReceivedPage<Hook, Report> {
     pub(super) hooks: Vec<Hook>,

@@ -11,9 +11,8 @@ use std::thread;
 
 use ankusa_actors::admin::{HookView, Masking};
 use ankusa_actors::api::ApiError;
-use ankusa_actors::api::history::{
-    ExportPage, ExportQuery, ExportReport, ExportedHook, FollowReport,
-};
+use ankusa_actors::api::export_lines::HookLines;
+use ankusa_actors::api::history::{ExportQuery, ExportReport, ExportedHook, FollowReport};
 use ankusa_actors::api::hooks::{AsProvider, HookHeader};
 use ankusa_actors::history::{HistoryEntry, PayloadPage};
 use ankusa_actors::model::envelope::Envelope;
@@ -23,7 +22,6 @@ use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::verify::Resigner;
 use ankusa_actors::sources::SourceSet;
 use axum::http::HeaderMap;
-use serde_json::value::RawValue;
 
 use super::router::Api;
 use super::sources::spec_of;
@@ -98,7 +96,7 @@ pub(super) struct LineWriter {
 /// A part of a page.
 #[derive(Default)]
 struct EncodedLines {
-    lines: Vec<Box<RawValue>>,
+    lines: HookLines,
     /// The sources of the hooks so far. `None` represents one that no longer exists.
     sources: HashMap<String, Option<LineSource>>,
     /// The credentials that could not be removed.
@@ -126,10 +124,10 @@ impl LineWriter {
         })
     }
 
-    /// CPU-bound. Several threads share a large page.
-    pub(super) fn page(&self, mut page: PayloadPage, follow: Option<FollowReport>) -> ExportPage {
+    /// Returns the JSON of the page. CPU-bound: several threads share a large page.
+    pub(super) fn page(&self, mut page: PayloadPage, follow: Option<FollowReport>) -> Vec<u8> {
         let part_length = page.hooks.len().div_ceil(THREADS).max(MIN_HOOKS_PER_THREAD);
-        let mut hooks = Vec::with_capacity(page.hooks.len());
+        let mut parts = Vec::new();
         let mut warnings = BTreeSet::new();
         thread::scope(|scope| {
             let mut other_parts = Vec::new();
@@ -144,20 +142,20 @@ impl LineWriter {
                 .rev()
                 .map(|part| part.join().unwrap_or_else(|panic| resume_unwind(panic)));
             for part in once(first).chain(others) {
-                hooks.extend(part.lines);
+                parts.push(part.lines);
                 warnings.extend(part.warnings);
             }
         });
 
         page.warnings.extend(warnings);
-        ExportPage { hooks, report: ExportReport { follow, ..ExportReport::of(page) } }
+        HookLines::page(&parts, ExportReport { follow, ..ExportReport::of(page) })
     }
 
     fn encode(&self, hooks: Vec<(HistoryEntry, Envelope)>) -> EncodedLines {
         let mut encoded = EncodedLines::default();
         for (entry, hook) in hooks {
             let line = self.line(entry, &hook, &mut encoded);
-            encoded.lines.push(line.to_json());
+            encoded.lines.push(&line);
         }
         encoded
     }

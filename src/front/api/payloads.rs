@@ -42,11 +42,11 @@ async fn export(api: Api, request: ApiRequest<ExportHooks>) -> Handled<ExportHoo
         check_follow(&api, &export)?;
         let reply = move |FollowedPage { page, position, has_more }| {
             let follow = FollowReport { position: position.to_string(), has_more };
-            Reply::json(writer.page(page, Some(follow)))
+            Reply::of_body(writer.page(page, Some(follow)).into())
         };
         scan.oldest_first(&api, &head, after, reply).await?
     } else {
-        let reply = move |page| Reply::json(writer.page(page, None));
+        let reply = move |page| Reply::of_body(writer.page(page, None).into());
         scan.newest_first(&api, &head, export.cursor.as_deref(), reply).await?
     };
     Ok(reply.header(CACHE_CONTROL, HeaderValue::from_static("no-store")))

@@ -14,7 +14,7 @@ use crate::model::filter::{Selector, decoded_body, form_fields};
 use crate::model::history::Summary;
 use crate::model::ids::HookId;
 use crate::ports::KvError;
-use crate::queue::is_erased;
+use crate::queue::EraseChecker;
 use crate::sources::SourceSet;
 use crate::store::StoreHandle;
 
@@ -62,6 +62,7 @@ impl PayloadCriteria {
         let by_metadata = HistoryQuery { event_type: None, ..self.query.clone() };
 
         let text = self.query.text.as_deref().map(TextFinder::new);
+        let mut erases = EraseChecker::new(&self.store)?;
 
         let mut hits = Vec::new();
         let mut undecodable = 0;
@@ -70,9 +71,9 @@ impl PayloadCriteria {
                 undecodable += 1;
                 continue;
             };
-            if by_metadata.admits(hook.id, &Summary::of(&hook, None))
+            if by_metadata.admits(hook.id, &Summary::of_origin(&hook))
                 && let Some(hit) = self.test(hook, value.len(), text.as_ref())
-                && !is_erased(&self.store, &hit.hook)?
+                && !erases.is_erased(&hit.hook)?
             {
                 hits.push((label, hit));
             }

@@ -16,7 +16,6 @@ use futures_util::future::try_join_all;
 use http_body_util::BodyExt;
 use reqwest::Body;
 use serde::de::Error;
-use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{
@@ -117,8 +116,8 @@ pub(super) struct PastHooks {
 }
 
 impl PastHooks {
-    pub(super) fn add(&mut self, hook: &RawValue) -> Result<(), CtlError> {
-        self.bytes += hook.get().len();
+    pub(super) fn add(&mut self, hook: &str) -> Result<(), CtlError> {
+        self.bytes += hook.len();
         if self.bytes > MAX_PAST_MIB << 20 {
             return Err(format!(
                 "--follow sorts the hooks of --since in memory, and they exceed {MAX_PAST_MIB} MiB; choose a later time or fewer hooks"
@@ -130,8 +129,8 @@ impl PastHooks {
 }
 
 /// Returns a hook's line with the member `follow`, which tells `ankusa send` that the lines are in order.
-fn marked_line(hook: &RawValue) -> String {
-    let members = hook.get().strip_suffix('}').unwrap_or_default();
+fn marked_line(hook: &str) -> String {
+    let members = hook.strip_suffix('}').unwrap_or_default();
     format!("{members},\"follow\":true}}\n")
 }
 
@@ -222,7 +221,7 @@ impl<'a> Follower<'a> {
 
         let LinePage { hooks, report } = self.pass_page(&body)?;
         let has_more = report.follow.is_some_and(|follow| follow.has_more);
-        let is_new = |hook: &&RawValue| id_bits(hook).is_none_or(|id| !printed.contains(&id));
+        let is_new = |hook: &&str| id_bits(hook).is_none_or(|id| !printed.contains(&id));
         Ok(NewLines { text: hooks.into_iter().filter(is_new).map(marked_line).collect(), has_more })
     }
 
@@ -262,7 +261,7 @@ impl<'a> Follower<'a> {
 
     /// Parses a page, moves the position past it, and reports the hooks that it has left out.
     fn pass_page<'b>(&mut self, body: &'b [u8]) -> Result<LinePage<'b>, ClientError> {
-        let page: LinePage<'b> = serde_json::from_slice(body)?;
+        let page = LinePage::parse(body)?;
         let Some(FollowReport { position, .. }) = &page.report.follow else {
             return Err(serde_json::Error::missing_field("position").into());
         };

@@ -44,16 +44,27 @@ impl<'a> Summary<'a> {
     pub fn of(hook: &'a Envelope, event_type: Option<&'a str>) -> Self {
         let term = hook.verification.as_ref().and_then(|term| VerificationTerm::decode(term).ok());
         Self {
-            source_id: &hook.source_id,
-            tenant: hook.tenant(),
             event_type,
-            dedupe_key: dedupe_key(hook),
-            size: hook.body.len() as u64,
             verification: term.as_ref().map(|term| term.status),
             failure: term.and_then(|term| term.reason_text).map(Cow::Owned),
+            subpath: Subpath::of_hook(hook).map(|subpath| subpath.redacted().into()),
+            ..Self::of_origin(hook)
+        }
+    }
+
+    /// Has only the fields that need no decoding: the source, the tenant, the dedupe key and the size.
+    pub fn of_origin(hook: &'a Envelope) -> Self {
+        Self {
+            source_id: &hook.source_id,
+            tenant: hook.tenant(),
+            event_type: None,
+            dedupe_key: dedupe_key(hook),
+            size: hook.body.len() as u64,
+            verification: None,
+            failure: None,
             replay_id: None,
             sinks: Vec::new(),
-            subpath: Subpath::of_hook(hook).map(|subpath| subpath.redacted().into()),
+            subpath: None,
         }
     }
 
