@@ -13,5 +13,5 @@ pub mod listener;
 pub(super) mod parser_errors;
 mod proxied;
 pub mod series;
-pub(crate) mod socket;
+pub mod socket;
 pub mod tls;

@@ -105,7 +105,7 @@ impl ListenerSeries {
     }
 
     /// Sets the expiry of the active certificate, in Unix seconds.
-    pub(crate) fn certificate_ends(&self, not_after_s: i64) {
+    pub fn certificate_ends(&self, not_after_s: i64) {
         if let Some(set_expiry) = &self.set_certificate_expiry {
             set_expiry(u64::try_from(not_after_s).unwrap_or(0));
         }

@@ -25,7 +25,7 @@ pub(super) enum Socket {
 pub struct DisconnectProbe(RawFd);
 
 impl DisconnectProbe {
-    pub(crate) fn of(socket: &impl AsRawFd) -> Self {
+    pub fn of(socket: &impl AsRawFd) -> Self {
         Self(socket.as_raw_fd())
     }
 
@@ -39,7 +39,7 @@ impl DisconnectProbe {
     }
 
     #[cfg(not(target_os = "linux"))]
-    pub(crate) const fn has_disconnected(self) -> bool {
+    pub const fn has_disconnected(self) -> bool {
         false
     }
 }
