@@ -37,14 +37,6 @@ pub(super) struct DecidedHook<'a> {
 }
 
 impl DecidedHook<'_> {
-    /// Whether an ordered sink gets an action of this kind.
-    fn acts_in_lane(&self, is_of_kind: fn(&ResendAction) -> bool) -> bool {
-        self.decisions.iter().any(|SinkDecision { sink, action }| {
-            let lane = || self.state.source.lanes.of_sink(self.state.sink(sink)?.index);
-            action.sends() && is_of_kind(action) && lane().is_some()
-        })
-    }
-
     /// Records the result of each replay among the decisions. `replayed` is by the sink that gets the rows.
     fn record_replays(&mut self, replayed: &BTreeMap<String, RowDecisions>) {
         for SinkDecision { sink, action } in &mut self.decisions {
@@ -64,12 +56,10 @@ impl DecidedHook<'_> {
     }
 
     fn copies(&mut self) -> impl Iterator<Item = &mut SinkDecision> {
-        self.decisions.iter_mut().filter(|decision| is_copy(&decision.action))
+        self.decisions
+            .iter_mut()
+            .filter(|decision| matches!(decision.action, ResendAction::Copy(_)))
     }
-}
-
-const fn is_copy(action: &ResendAction) -> bool {
-    matches!(action, ResendAction::Copy(_))
 }
 
 /// The dead letters that can share one request to Dispatch.
@@ -93,20 +83,17 @@ impl ResendSender<'_> {
     /// Sends the hooks, which must be distinct. After an error, [`DecidedHook::is_sent`] shows those that are finished.
     pub(super) async fn send(
         &self,
-        mut hooks: &mut [DecidedHook<'_>],
+        hooks: &mut [DecidedHook<'_>],
         closed: &mut ClosedBreakers,
     ) -> Result<(), StepBlocked> {
-        while let Some(batch) =
-            hooks.split_off_mut(..batch_length(hooks)).filter(|batch| !batch.is_empty())
-        {
-            for hook in &mut *batch {
-                self.close_breakers(hook, closed).await?;
-                self.retry_waiting(hook).await?;
-            }
-            self.replay_dead(batch).await?;
-            self.commit_copies(batch).await?;
+        for hook in &mut *hooks {
+            self.close_breakers(hook, closed).await?;
+            self.retry_waiting(hook).await?;
         }
-        Ok(())
+
+        // In a lane, a dead letter precedes the waiting copies anyway.
+        self.replay_dead(hooks).await?;
+        self.commit_copies(hooks).await
     }
 
     fn dispatch(&self) -> DispatchHandle {
@@ -245,18 +232,6 @@ impl ResendSender<'_> {
         }
         first_error
     }
-}
-
-/// Returns the number of first hooks that can be sent together. A batch commits its copies last, so at an ordered sink it must
-/// end before a delivery that has to follow a copy.
-fn batch_length(hooks: &[DecidedHook<'_>]) -> usize {
-    let mut has_copy = false;
-    let overtakes_copy = |hook: &DecidedHook<'_>| {
-        let overtakes = has_copy && hook.acts_in_lane(|action| !is_copy(action));
-        has_copy |= hook.acts_in_lane(is_copy);
-        overtakes
-    };
-    hooks.iter().position(overtakes_copy).unwrap_or(hooks.len())
 }
 
 /// Returns the reason that a hook is left out, or an error if a later attempt may send it.
