@@ -3,7 +3,8 @@
 mod follow;
 
 use std::collections::{BTreeSet, HashSet};
-use std::io::{ErrorKind, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write, stdout};
+use std::mem::take;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -13,6 +14,7 @@ use ankusa_actors::history::CoveredNodes;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::input::format_instant;
 use clap::Args;
+use futures_util::future::try_join;
 use serde::Deserialize;
 
 use self::follow::PastHooks;
@@ -56,7 +58,7 @@ impl ExportArgs {
 /// The reason that the export of a node ended early.
 enum ExportFailure {
     Node(CtlError),
-    Output(std::io::Error),
+    Output(io::Error),
 }
 
 impl ExportFailure {
@@ -169,13 +171,22 @@ impl ExportState {
 
         let began = Some(Instant::now());
         let mut query = self.query.clone();
+        let mut lines = String::new();
         loop {
             let progress =
                 ScanProgress { began, found: self.written.len(), cursor: query.cursor.as_deref() };
-            let body = request_page::<ExportHooks>(node, &query, progress).await?;
+
+            // The node prepares the next page while the last one is written. A failure of the node does not cut that one short.
+            let request = async { Ok(request_page::<ExportHooks>(node, &query, progress).await) };
+            let ((), body) = try_join(print_lines(lines), request).await?;
+            let body = body?;
             let LinePage { hooks, report } = LinePage::parse(&body).map_err(ClientError::from)?;
 
-            self.write(&hooks)?;
+            lines = self.new_lines(&hooks)?;
+            // A terminal also shows the progress, which must not interrupt the lines.
+            if report.coverage.next_cursor.is_none() || stdout().is_terminal() {
+                print_lines(take(&mut lines)).await?;
+            }
             self.report_problems(&report, prefix);
 
             let ExportReport { coverage, scan, .. } = report;
@@ -211,8 +222,8 @@ impl ExportState {
         }
     }
 
-    /// Outputs the hooks that have not occurred before.
-    fn write(&mut self, hooks: &[&str]) -> Result<(), ExportFailure> {
+    /// Passes the hooks that have not occurred before to the output. Returns the lines that are for standard output.
+    fn new_lines(&mut self, hooks: &[&str]) -> Result<String, ExportFailure> {
         let mut lines = String::with_capacity(hooks.iter().map(|hook| hook.len() + 1).sum());
         for &hook in hooks {
             let is_new = match id_bits(hook) {
@@ -228,10 +239,21 @@ impl ExportState {
                 ExportOutput::Past(past) => past.add(hook)?,
             }
         }
-
-        let mut out = Stdout::new();
-        out.write_all(lines.as_bytes()).and_then(|()| out.flush()).map_err(ExportFailure::Output)
+        Ok(lines)
     }
+}
+
+/// Writes on another thread, so that the runtime serves the node's connections even while the reader is stalled.
+async fn print_lines(lines: String) -> Result<(), ExportFailure> {
+    let written = tokio::task::spawn_blocking(move || {
+        let mut out = Stdout::new();
+        out.write_all(lines.as_bytes())?;
+        out.flush()
+    });
+    written
+        .await
+        .unwrap_or_else(|error| Err(io::Error::other(error)))
+        .map_err(ExportFailure::Output)
 }
 
 /// Returns a hook's id as a number, which takes less memory than its text.

@@ -4,7 +4,6 @@
 //! no hook. The command closes the tail while its output is stalled, and then holds nothing on the node.
 
 use std::collections::{BTreeMap, HashSet};
-use std::io::{self, Write};
 use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -20,13 +19,14 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{
     ExportArgs, ExportFailure, ExportOutput, ExportState, LinePage, id_bits, node_prefix, prefixed,
+    print_lines,
 };
 use crate::cli::ctl::call::ApiCall;
 use crate::cli::ctl::client::NodeClient;
 use crate::cli::ctl::error::{ClientError, CtlError};
 use crate::cli::ctl::scan::{ScanProgress, request_page};
 use crate::cli::ctl::{gaps, other_nodes};
-use crate::cli::output::{Stdout, output_closed};
+use crate::cli::output::output_closed;
 use crate::cli::print_error;
 
 /// The shortest time between two requests of a reader that has caught up. On a busy node it collects hooks into pages.
@@ -132,19 +132,6 @@ impl PastHooks {
 fn marked_line(hook: &str) -> String {
     let members = hook.strip_suffix('}').unwrap_or_default();
     format!("{members},\"follow\":true}}\n")
-}
-
-/// Writes on another thread, because the runtime must close the tail's connection even while the reader is stalled.
-async fn print_lines(lines: String) -> Result<(), ExportFailure> {
-    let written = tokio::task::spawn_blocking(move || {
-        let mut out = Stdout::new();
-        out.write_all(lines.as_bytes())?;
-        out.flush()
-    });
-    written
-        .await
-        .unwrap_or_else(|error| Err(io::Error::other(error)))
-        .map_err(ExportFailure::Output)
 }
 
 /// The new hooks of one page.
