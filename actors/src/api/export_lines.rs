@@ -55,7 +55,9 @@ impl<'a> LinePage<'a> {
     pub fn parse(body: &'a [u8]) -> serde_json::Result<Self> {
         let mut lines = str::from_utf8(body).map_err(Error::custom)?.split('\n');
         let (Some(START), Some(end)) = (lines.next(), lines.next_back()) else {
-            return Err(Error::custom("the export does not have one hook on each line"));
+            return Err(Error::custom(
+                "the export does not have one hook on each line; use the `ankusa` of the node's own release",
+            ));
         };
 
         let report = serde_json::from_str(&[START, end].concat())?;

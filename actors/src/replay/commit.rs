@@ -24,6 +24,8 @@ pub(super) struct JobStep {
     pub(super) started: Instant,
     /// The most selected entries to handle.
     pub(super) limit: usize,
+    /// Dispatch has not yet attempted every delivery of the earlier steps.
+    pub(super) has_waiting: bool,
     /// The deliveries that the step has queued.
     pub(super) deliveries: u64,
 }

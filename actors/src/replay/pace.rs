@@ -125,6 +125,10 @@ impl Pace {
         }
     }
 
+    pub(super) const fn has_waiting(&self) -> bool {
+        self.waiting > 0
+    }
+
     /// Records a step that handled `entries` and queued `deliveries`.
     pub(super) fn stepped(&mut self, entries: u64, deliveries: u64, now: Instant) {
         self.credit = self.credit.saturating_sub(entries.saturating_mul(CREDIT_PER_ENTRY));

@@ -305,11 +305,18 @@ impl ReplayerState {
         let Some(run) = self.runs.get_mut(&job.id) else { return Ok(()) };
 
         // `job` stays as it was before the step, and `step.job` gets the progress.
-        let mut step = JobStep { job: job.clone(), started: run.started, limit: 0, deliveries: 0 };
+        let mut step = JobStep {
+            job: job.clone(),
+            started: run.started,
+            limit: 0,
+            has_waiting: false,
+            deliveries: 0,
+        };
         let result = match run.pace.allowance(&job, load, limits, Instant::now()) {
             Ok(0) => return Ok(()),
             Ok(limit) => {
                 step.limit = limit;
+                step.has_waiting = run.pace.has_waiting();
                 traced_step(&self.args, &mut self.jobs, &mut run.work, &mut step).await
             }
             Err(wait) => Err(StepBlocked::waiting(wait)),

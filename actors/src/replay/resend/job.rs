@@ -1,6 +1,6 @@
 //! The step of a job of the kind `resend` or `search`: sends its next matches.
 //!
-//! History shows what an interrupted step has sent, so a restart sends no hook twice.
+//! History shows what an interrupted step has sent, so a restart queues no hook twice.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -17,6 +17,7 @@ use crate::dispatch::Pauses;
 use crate::history::Outcome;
 use crate::model::envelope::Envelope;
 use crate::model::replay::{JobStatus, ReplayJob, SkipReason};
+use crate::ports::ReplayWait;
 use crate::replay::ReplayerArgs;
 use crate::replay::commit::{JobStep, MAX_STEP_BYTES, StepBlocked};
 use crate::replay::jobs::JobTable;
@@ -59,6 +60,8 @@ struct LoadedHook {
 struct SendProgress {
     closed: ClosedBreakers,
     counter: ResendCounter,
+    /// A copy may still wait in a lane.
+    has_copy_in_lane: bool,
 }
 
 impl ResendJob {
@@ -201,12 +204,14 @@ impl SendProgress {
         let has_skips =
             args.store.read_live(SkippedDelivery::is_any_listed).await.map_err(StepBlocked::by)?;
 
+        self.has_copy_in_lane &= step.has_waiting;
         let sources = args.sources.now();
         let mut decided = Vec::new();
         let mut done_marks = Vec::new();
         let mut result = Ok(());
         for LoadedHook { found, request, is_done } in hooks {
-            match decide(decider, &sources, found, HookRequest::of(request), step).await {
+            let hook = decide(decider, &sources, found, HookRequest::of(request), step).await;
+            match hook.and_then(|hook| hook.map(|hook| self.in_order(hook)).transpose()) {
                 Ok(Some(hook)) => {
                     decided.push(hook);
                     done_marks.push(is_done);
@@ -244,6 +249,15 @@ impl SendProgress {
             *is_done = true;
         }
         result
+    }
+
+    /// A dead letter returns to its old place in its lane, where it would overtake the copies of older hooks. So it waits for those.
+    fn in_order<'a>(&mut self, hook: DecidedHook<'a>) -> Result<DecidedHook<'a>, StepBlocked> {
+        if self.has_copy_in_lane && hook.replays_to_lane() {
+            return Err(StepBlocked::waiting(ReplayWait::Backlog));
+        }
+        self.has_copy_in_lane |= hook.copies_to_lane();
+        Ok(hook)
     }
 }
 

@@ -37,6 +37,21 @@ pub(super) struct DecidedHook<'a> {
 }
 
 impl DecidedHook<'_> {
+    pub(super) fn copies_to_lane(&self) -> bool {
+        self.actions_in_lanes().any(|action| matches!(action, ResendAction::Copy(_)))
+    }
+
+    pub(super) fn replays_to_lane(&self) -> bool {
+        self.actions_in_lanes().any(|action| matches!(action, ResendAction::Replay { .. }))
+    }
+
+    /// Returns the actions for the ordered sinks.
+    fn actions_in_lanes(&self) -> impl Iterator<Item = &ResendAction> {
+        let lane = |sink: &str| self.state.source.lanes.of_sink(self.state.sink(sink)?.index);
+        let ordered = self.decisions.iter().filter(move |decision| lane(&decision.sink).is_some());
+        ordered.map(|decision| &decision.action)
+    }
+
     /// Records the result of each replay among the decisions. `replayed` is by the sink that gets the rows.
     fn record_replays(&mut self, replayed: &BTreeMap<String, RowDecisions>) {
         for SinkDecision { sink, action } in &mut self.decisions {
@@ -80,7 +95,7 @@ pub(super) struct ResendSender<'a> {
 }
 
 impl ResendSender<'_> {
-    /// Sends the hooks, which must be distinct. After an error, [`DecidedHook::is_sent`] shows those that are finished.
+    /// Sends the hooks, which must be distinct: first all dead letters, then all copies. After an error, [`DecidedHook::is_sent`] shows those that are finished.
     pub(super) async fn send(
         &self,
         hooks: &mut [DecidedHook<'_>],
@@ -91,7 +106,6 @@ impl ResendSender<'_> {
             self.retry_waiting(hook).await?;
         }
 
-        // In a lane, a dead letter precedes the waiting copies anyway.
         self.replay_dead(hooks).await?;
         self.commit_copies(hooks).await
     }

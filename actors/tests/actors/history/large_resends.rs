@@ -57,7 +57,7 @@ async fn archived_and_local_hooks_share_their_reads_and_their_fsyncs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ordered_sink_gets_its_dead_letters_in_order_and_then_the_copies() {
+async fn an_ordered_sink_gets_copies_and_dead_letters_in_the_order_of_their_hooks() {
     let mut rig = Rig::new();
     let lanes = LaneRules::new([Some(OrderBy::Source)]);
     let source =
@@ -71,7 +71,8 @@ async fn an_ordered_sink_gets_its_dead_letters_in_order_and_then_the_copies() {
         ids.extend(send(&node, "other", "push", "").await);
         secs(3).await;
     }
-    assert_eq!(resend_all(&rig, &admin).await, [1, 2, 5, 0, 3, 4].map(|index| ids[index]));
+    rig.sink.slow(Duration::from_millis(100));
+    assert_eq!(resend_all(&rig, &admin).await, ids);
 }
 
 #[tokio::test(start_paused = true)]
