@@ -67,7 +67,7 @@ impl Operations {
         host.ctl(&format!("sinks pause --source {SOURCE}")).await?;
         host.fill(self.hooks).await?;
 
-        let search = host.search("search --outcome dead").await?;
+        let search = host.ctl("search --outcome dead").await?;
         let walk = host.ctl("deliveries --state dead").await?;
         self.compare(Timed("search_by_outcome", search), Timed("walking the queue", walk), 2.0);
         let delivery = host.deliver("sinks resume").await?;
@@ -77,7 +77,7 @@ impl Operations {
         cp.arg("--reflink=never").arg(host.output()).arg(host.directory.join("copy"));
         self.compare(Timed("export", export), Timed("cp", time(cp, 0).await?), 8.0);
 
-        let search = host.search(&format!("search --text {ABSENT_TEXT}")).await?;
+        let search = host.ctl(&format!("search --text {ABSENT_TEXT}")).await?;
         let mut grep = Command::new("grep");
         grep.env("LC_ALL", "C").args(["-raiqF", ABSENT_TEXT]).arg(host.directory.join("bucket"));
         self.compare(Timed("search_by_text", search), Timed("grep -i", time(grep, 1).await?), 3.0);
@@ -219,19 +219,10 @@ impl Host {
     }
 
     async fn ctl(&self, words: &str) -> Result<Duration, CannotInject> {
-        self.ctl_with_exit_code(words, 0).await
-    }
-
-    /// Runs a search that finds nothing.
-    async fn search(&self, words: &str) -> Result<Duration, CannotInject> {
-        self.ctl_with_exit_code(words, 1).await
-    }
-
-    async fn ctl_with_exit_code(&self, words: &str, code: i32) -> Result<Duration, CannotInject> {
         let mut command = self.setup.command(&["ctl"]).or_cannot("run ctl")?;
         let output = File::create(self.output()).or_cannot("create the output of ctl")?;
         command.args(words.split(' ')).stdout(output);
-        time(command, code).await
+        time(command, 0).await
     }
 
     /// Runs a command for the source, and waits for the deliveries that it starts.
