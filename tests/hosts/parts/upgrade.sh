@@ -2,7 +2,7 @@
 # Sets up the last release with its own manual, and follows docs/operate/upgrading.md while hooks arrive.
 # shellcheck disable=SC2016,SC2119 # the guest expands its commands, and some arguments are optional
 . tests/hosts/guest.sh
-release=13f83275
+release=27dcef0a
 released=${RELEASED_DEB:-$cache/released-$release.deb}
 git archive --prefix released/ "$release" | tar --extract --directory "$work"
 
@@ -18,17 +18,11 @@ fi
 package=$(scripts/package.sh "$binary" "$work" | grep '\.deb$')
 
 step 'set up the last release'
-# The published package of 0.3.0 needs this instruction.
-processor+=,+pclmulqdq
 new_host
 install_package "$released"
-docs=$work/released/docs follow operate/production 'ankusa init'
-# That manual adds the bucket by hand.
+docs=$work/released/docs follow operate/production 'ankusa init --config'
 docs=$work/released/docs add_credentials
-docs=$work/released/docs follow operate/production 'ankusa secret new'
-docs=$work/released/docs manual operate/production 'wal: {type: dual}' | sed "s#region: eu-west-1#&, endpoint: '$world'#" |
-  guest 'sed --in-place "/^storage:/d" /etc/ankusa/ankusa.yml; cat >>/etc/ankusa/ankusa.yml'
-docs=$work/released/docs follow operate/production 'ankusa blob-check'
+docs=$work/released/docs follow operate/production 'ankusa init --add'
 docs=$work/released/docs serve
 guest 'cat >ankusa_new.deb' <"$package"
 guest 'install /dev/stdin ankusa' < <(tar --extract --to-stdout --file "$work"/*.tar.gz --wildcards '*/bin/ankusa')
