@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::end_delay::{DelayFinder, DelayedRow};
 use crate::bulk::{BulkChunk, BulkOptions, BulkPage, BulkStep, Decision, KeepReason};
 use crate::dispatch::rows::due::DueRow;
+use crate::dispatch::rows::outcome::SINK_PAUSED;
 use crate::dispatch::rows::pauses::Pauses;
 use crate::dispatch::rows::sink_ref::{SinkRef, is_of_removed_sink};
 use crate::dispatch::rows::stored::{RowCursor, next_seq, read_hook, source_of, tenant_of};
@@ -47,7 +48,7 @@ pub(crate) enum SelectedSinks {
     Requested(Selection),
     /// A sink that works again. Its rows that wait for a slow repeat get their early run, unless they have had it.
     Recovered(Selection),
-    /// Those whose pauses have ended.
+    /// Those whose pauses have ended, or that have left a paused destination.
     Resumed,
     /// Those that no longer exist. Their claim makes the rows dead letters.
     Removed,
@@ -118,8 +119,8 @@ impl RetryFinder {
             let stored = RowSink::of(key.sink, &row);
             let sink = SinkRef::of_row(&self.sources, &source_id, stored);
             let may_run_early = row.runs() > 0 && row.regular_run_ms().is_none();
-            if !self.selects(&source_id, stored, sink) || (self.sinks.run_early() && !may_run_early)
-            {
+            let is_selected = self.selects(&source_id, stored, sink, &row);
+            if !is_selected || (self.sinks.run_early() && !may_run_early) {
                 continue;
             }
 
@@ -151,13 +152,23 @@ impl RetryFinder {
         !ignores_pauses && sink.is_some_and(|sink| self.pauses.paused_at(sink).is_some())
     }
 
-    fn selects(&self, source_id: &str, stored: RowSink<'_>, sink: Option<SinkRef<'_>>) -> bool {
+    fn selects(
+        &self,
+        source_id: &str,
+        stored: RowSink<'_>,
+        sink: Option<SinkRef<'_>>,
+        row: &DeliveryRow,
+    ) -> bool {
         match &self.sinks {
             SelectedSinks::Requested(only) | SelectedSinks::Recovered(only) => {
                 only.admits_source(source_id)
                     && sink.map_or(!only.has_sinks(), |sink| sink.is_in(only))
             }
-            SelectedSinks::Resumed => self.pauses.is_resuming(source_id, sink),
+            SelectedSinks::Resumed => {
+                // Nothing stores that a sink has left a destination, so only the row shows that the pause has postponed it.
+                let was_paused = sink.is_some() && row.error.as_deref() == Some(SINK_PAUSED);
+                was_paused || self.pauses.is_resuming(source_id, sink)
+            }
             SelectedSinks::Removed => is_of_removed_sink(&self.sources, source_id, stored),
             SelectedSinks::Expiring(queues) => {
                 sink.is_some_and(|sink| queues.contains(&(source_id.to_owned(), sink.id())))

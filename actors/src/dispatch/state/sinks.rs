@@ -65,8 +65,9 @@ impl DispatchState {
 
     /// Parks the queued rows of paused sinks, and restarts the walk for resumed ones. Attempts in progress finish.
     pub(super) fn adopt_pauses(&mut self, pauses: Pauses) {
-        self.resuming =
-            if pauses.has_resuming() { ResumeWalk::From(None) } else { ResumeWalk::Nothing };
+        // A sink may have left a paused destination while the node was down.
+        let needs_walk = pauses.has_resuming() || pauses.paused_destinations().next().is_some();
+        self.resuming = if needs_walk { ResumeWalk::From(None) } else { ResumeWalk::Nothing };
         self.targets.pauses = Arc::new(pauses);
         self.rebind_paused();
         self.pull.wake_all();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tracing::warn;
 
 use super::DispatchState;
+use super::sinks::ResumeWalk;
 use crate::dispatch::addresses::SinkAddresses;
 use crate::dispatch::rows::job::DeliveryJob;
 use crate::model::batch::Batch;
@@ -46,6 +47,10 @@ impl DispatchState {
         if changes.added.iter().any(|target| target.is_latest()) {
             // Hooks that already wait may now supersede others.
             self.lanes.begin();
+        }
+        if changes.removed.iter().any(|target| self.targets.is_paused(target)) {
+            // The sink may have left a paused destination.
+            self.resuming = ResumeWalk::From(None);
         }
         self.pull.follow(&changes);
         self.overflow.follow(&changes, &self.targets);

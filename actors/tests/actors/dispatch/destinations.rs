@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ankusa_actors::dispatch::SinkSelection;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::http_answer::status_reason;
 use ankusa_actors::model::source::UsedDestination;
 use ankusa_actors::ports::Outcome;
 use ankusa_actors::sources::Source;
 
+use crate::dispatch::sinks::admin;
 use crate::dispatch::world::{HTTP, REFUSED, World, millis, retry, secs, stop};
 
 fn tenant(source: usize) -> String {
@@ -181,4 +183,27 @@ async fn the_deliveries_to_a_missing_destination_wait_without_an_attempt_until_i
     secs(31).await;
     assert_eq!((attempts(&world), world.hooks()), (3, 0));
     stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sink_that_leaves_a_paused_destination_gets_its_held_hooks() {
+    for restarts in [false, true] {
+        let mut world = customers(1);
+        let mut node = world.start().await;
+        admin(&node).set_paused(SinkSelection::of_destination("app"), true).await.unwrap();
+        world.send_many(&node, 0, "c0", 3).await;
+        secs(5).await;
+        assert_eq!(attempts(&world), 0);
+
+        if restarts {
+            stop(node).await;
+            world = world.next_life(&[vec![HTTP]]);
+            node = world.start().await;
+        } else {
+            world.reload(&node);
+        }
+        secs(5).await;
+        assert_eq!((attempts(&world), world.hooks()), (3, 0), "restarts: {restarts}");
+        stop(node).await;
+    }
 }
