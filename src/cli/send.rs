@@ -337,11 +337,11 @@ async fn send(args: &SendArgs, signer: &HookSigner) -> Result<ExitCode, String> 
     let response = response.map_err(|error| format!("{url}: {error}"))?;
 
     let code = response.show();
-    let has_worker_failed = match response.queued_id() {
+    let was_rejected = match response.queued_id() {
         Some(id) => deliveries::report(&signer.control_socket(), &id, args.url.is_none()).await,
         None => response.reply_to.is_some() && !response.status.is_success(),
     };
-    if let Some(note) = host_note.filter(|_| has_worker_failed) {
+    if let Some(note) = host_note.filter(|_| was_rejected) {
         print_error(format_args!("note: {note}"));
     }
     Ok(code)

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::as_provider::cli;
 use crate::common::node::{merge, run};
 use crate::common::tls::Authority;
-use crate::common::worker::{Answer, Worker};
+use crate::common::worker::{Answer, Worker, nobody};
 use crate::common::{Client, TestNode, request, until};
 
 fn config(worker: &Worker, sink_keys: Value) -> Value {
@@ -122,16 +122,25 @@ async fn the_step_for_a_redirect_names_the_missing_header() {
 }
 
 #[tokio::test]
-async fn send_explains_that_its_hook_lacks_the_public_host() {
+async fn send_explains_that_a_rejected_hook_lacks_the_public_host() {
     let worker = Worker::start(Answer::status(400)).await;
     let mut config = config(&worker, json!({}));
     merge(&mut config, json!({"history": {"retention_days": 1}}));
-    let node = TestNode::start(config).await;
+    let mut node = TestNode::start(config).await;
 
     until("send names the header", async || {
         cli(&node, &["send", "demo"]).await.err.contains("--header 'Host: ").then_some(())
     })
     .await;
+
+    let down = nobody();
+    node.configure(self::config(&worker, json!({"url": format!("http://{}/in", down.address)})));
+    assert_eq!(cli(&node, &["ctl", "reload"]).await.code, Some(0));
+    let told = until("send reports the refused connection", async || {
+        Some(cli(&node, &["send", "demo"]).await.err).filter(|told| told.contains("refused"))
+    })
+    .await;
+    assert!(!told.contains("public host"), "{told}");
 }
 
 #[tokio::test]

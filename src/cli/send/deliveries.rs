@@ -9,6 +9,7 @@ use ankusa_actors::api::hooks::{GetHook, Hook};
 use ankusa_actors::api::{ApiError, HookPath};
 use ankusa_actors::dispatch::{DeliveryEntry, DeliveryStatus};
 use ankusa_actors::history::HistoryEntry;
+use ankusa_actors::model::failure_cause::FailureCause;
 use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::Clock;
 use tokio::time::{Instant, sleep, timeout};
@@ -41,6 +42,11 @@ fn may_start_by(delivery: &ExplainedDelivery, limit_ms: u64) -> bool {
     delivery.entry.last_error.is_none()
         && delivery.entry.held_by.is_none()
         && delivery.wait_until.is_none_or(|until_ms| until_ms <= limit_ms)
+}
+
+fn was_rejected(delivery: &ExplainedDelivery) -> bool {
+    let cause = delivery.entry.last_error.as_deref().map(FailureCause::of_reason);
+    matches!(cause, Some(FailureCause::Response { .. }))
 }
 
 /// Returns a line about the delivery's last attempt, a line about its wait, or both.
@@ -121,7 +127,7 @@ async fn read(node: &NodeClient, id: &str, is_same_node: bool) -> Option<HookPro
 }
 
 /// Waits briefly for the first attempts. `is_same_node` means that the hook has certainly gone to the node at `socket`.
-/// Returns whether an attempt is known to have failed.
+/// Returns whether a worker is known to have rejected the hook.
 pub(super) async fn report(socket: &Path, id: &str, is_same_node: bool) -> bool {
     let node = NodeClient::Socket(socket.to_owned());
     let latest_start_ms = HostClock.now_ms().saturating_add(millis(WAIT));
@@ -146,7 +152,7 @@ pub(super) async fn report(socket: &Path, id: &str, is_same_node: bool) -> bool 
             for line in lines {
                 print_error(format_args!("note: {line}"));
             }
-            return progress.deliveries.iter().any(|delivery| delivery.entry.last_error.is_some());
+            return progress.deliveries.iter().any(was_rejected);
         }
         limit_ms = latest_start_ms;
         sleep(POLL_EVERY).await;

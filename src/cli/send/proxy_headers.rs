@@ -13,7 +13,7 @@ const UNKNOWN_HOST: &str = "the hook lacked the public host, which keep_host pas
     worker needs it, set http.public_url, or add --header 'Host: PUBLIC_NAME' --header 'X-Forwarded-Proto: https'";
 
 /// Adds the headers that `hook` lacks for a request to `url`, which `is_chosen` by the user or else is the ingest port. Returns a
-/// note that can explain a failed delivery, if a worker gets the host and the user has not named that.
+/// note that can explain a rejected delivery, if a worker gets the host and the user has not named that.
 pub(super) fn add(hook: &mut TestRequest, url: &Url, is_chosen: bool) -> Option<String> {
     let headers = &mut hook.headers;
     let has = |wanted: &str| headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(wanted));
