@@ -126,7 +126,7 @@ impl Admission {
     }
 
     #[cfg(test)]
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.usage().all.bytes
     }
 
