@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::dispatch::SinkSelection;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::http_answer::status_reason;
 use ankusa_actors::model::source::UsedDestination;
 use ankusa_actors::ports::Outcome;
-use ankusa_actors::sources::{DestinationAddress, Source};
+use ankusa_actors::sources::Source;
 
 use crate::dispatch::sinks::admin;
 use crate::dispatch::world::{HTTP, REFUSED, World, millis, retry, secs, stop};
@@ -189,10 +188,8 @@ async fn the_deliveries_to_a_missing_destination_wait_without_an_attempt_until_i
 async fn a_sink_that_leaves_a_paused_destination_gets_its_held_hooks() {
     for restarts in [false, true] {
         let mut world = customers(1);
-        let app = DestinationAddress { kind: "http", server: None, digest: 0 };
-        Arc::make_mut(&mut world.sources).destinations.insert("app".to_owned(), app);
         let mut node = world.start().await;
-        admin(&node).set_paused(SinkSelection::of_destination("app"), true).await.unwrap();
+        admin(&node).set_destination_paused("app", true).await.unwrap();
         world.send_many(&node, 0, "c0", 3).await;
         secs(5).await;
         assert_eq!(attempts(&world), 0);
